@@ -52,3 +52,14 @@ async def test_servers_with_other_access_tokens_are_named():
         await pool.advance(5.0)
         line = "alpha and beta, gamma have different access tokens"
         assert all(line in trouble(pool, name) for name in pool.names)
+
+
+async def test_a_drained_server_is_called_so_at_once_after_its_restart():
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 6})
+        await pool.server("alpha").drain("gamma", on=True)
+        await pool.stop("gamma")
+        gamma = pool.start("gamma")
+        await pool.until(lambda: gamma.status() == "draining")
+        await pool.until(lambda: pool.server("beta").state.servers["gamma"].acts)
+        assert "server gamma is being drained" in trouble(pool, "beta")

@@ -25,6 +25,7 @@ from licraft.values import shown_duration
 _CERTIFICATE_NOTICE_S = 30 * 86_400.0
 _CLOCK_NOTICE_S = 86_400.0
 _RESTORED_NOTICE_S = 7 * 86_400.0
+_DRAINED = "is being drained: it grants nothing new, and sends its clients to the others"
 
 
 class Trouble:
@@ -111,9 +112,7 @@ class Trouble:
             case "no_quorum":
                 return "does not hold its lease: it hears no majority of the pool"
             case "draining" if not self._lease.stopping:
-                return (
-                    "is being drained: it grants nothing new, and sends its clients to the others"
-                )
+                return _DRAINED
             case "draining":
                 return "is stopping"
             case "joining":
@@ -151,6 +150,8 @@ class Trouble:
                 expired = self.told.certificate_ended(server.name)
                 why = "its peer certificate has expired, and " if expired else ""
                 yield f"server {server.name} is down: {why}{seats}"
+            elif server.status is ServerStatus.DRAINING:
+                yield f"server {server.name} {_DRAINED}"
             elif state := self.told.state_of(server.name):
                 yield f"server {server.name} {state}"
 
