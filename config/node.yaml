@@ -83,6 +83,8 @@ expiry_grace: 7d
 # FILE` sends a test. The server that leads sends, so write the same into the files of all servers.
 notify:
   after: 2m
+  # Also of seats that lacked: at most once a week for each of four topics.
+  advice: true
   mail:
     to: [admin@example.com]
     from: licraft@example.com

@@ -256,6 +256,9 @@ class PoolView(Struct):
     version: str
     pool_key: str = ""
     clock: str = ""  # the time by which licenses start and expire, as 2026-12-31T23:59:59Z
+    ttl: float = 0.0
+    shown_as: str = ""
+    advice: list[str] = []
 
 
 class OpenBorrow(Struct):

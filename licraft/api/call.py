@@ -8,6 +8,7 @@ from typing import Any
 
 from licraft.api.access import Access
 from licraft.core.outcomes import Code
+from licraft.pool_bodies import SavedUsage
 from licraft.server.license_server import LicenseServer
 from licraft.wire import (
     MAX_BODY_BYTES,
@@ -58,6 +59,6 @@ class Call:
     @property
     def max_body_bytes(self) -> int:
         """The most bytes that a body may have."""
-        if self.request in (PolicyRequest, SavedPool):
+        if self.request in (PolicyRequest, SavedPool, SavedUsage):
             return 2 * MAX_POLICY_CHARS  # A line feed in JSON has two characters.
         return MAX_LICENSE_BYTES if self.request is str else MAX_BODY_BYTES

@@ -17,8 +17,8 @@ from licraft.api.booking_calls import BOOKING_CALLS
 from licraft.api.call import Ask, Call, Parameter
 from licraft.api.metrics import metrics_text
 from licraft.api.offline_calls import OFFLINE_CALLS
+from licraft.api.pool_calls import POOL_CALLS
 from licraft.api.queue_calls import QUEUE_CALLS
-from licraft.api.saved_calls import SAVED_CALLS
 from licraft.core.outcomes import Code
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
@@ -37,7 +37,6 @@ from licraft.wire import (
     CheckoutRequest,
     CheckoutsAnswer,
     CheckoutsRequest,
-    ClockAnswer,
     CodeRequest,
     DistributionRequest,
     FeatureList,
@@ -529,16 +528,6 @@ _CHANGES = (
         parameters=(_FEATURE,),
     ),
     Call(
-        name="set_clock",
-        method="POST",
-        path="/v1/clock",
-        access=Access.ADMIN,
-        summary="Set the pool's clock back to that of this server",
-        ask=lambda server, body, _: server.set_clock(),
-        answers={200: ClockAnswer},
-        problems=_NOT_COMMITTED,
-    ),
-    Call(
         name="lead",
         method="POST",
         path="/v1/leader",
@@ -595,5 +584,5 @@ _CHANGES = (
     ),
 )
 
-_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *SAVED_CALLS)
+_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *POOL_CALLS)
 CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES)

@@ -21,6 +21,7 @@ from prometheus_client.metrics_core import (
 
 from licraft import __version__
 from licraft.core.outcomes import Code
+from licraft.monitoring.troubles import key_of
 from licraft.server.license_server import LicenseServer
 
 AT_ONCE = 10
@@ -103,11 +104,18 @@ def _of_server(server: LicenseServer) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "licraft_log_index", "The last entry of the log that is applied here", status.applied_index
     )
+    trouble = server.pool().trouble
     yield GaugeMetricFamily(
         "licraft_trouble_lines",
         "Lines that licraft status marks with ! when it asks this server",
-        len(server.pool().trouble),
+        len(trouble),
     )
+    each = GaugeMetricFamily(
+        "licraft_trouble", "1 for each trouble of the pool, with N for numbers", labels=["trouble"]
+    )
+    for key in dict.fromkeys(map(key_of, trouble)):
+        each.add_metric([key], 1)
+    yield each
     # Programs may ask for any name: one that is in no license is no label.
     unknown = (n for (_, why), n in server.denials.counts.items() if why == Code.UNKNOWN_FEATURE)
     denials = _denials()

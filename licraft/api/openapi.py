@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from licraft import __version__, wire
-from licraft.api import booking_calls, offline_calls, saved_calls
+from licraft.api import booking_calls, offline_calls, pool_calls
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
 from licraft.api.calls import CALLS, CLIENT_CALLS, Health
@@ -232,7 +232,7 @@ EXAMPLES: dict[str, Any] = {
     "Health": {"alive": True},
     **offline_calls.EXAMPLES,
     **booking_calls.EXAMPLES,
-    **saved_calls.EXAMPLES,
+    **pool_calls.EXAMPLES,
     "Readiness": {"ready": True, "state": "serving", "detail": ""},
 }
 

@@ -17,12 +17,13 @@ from licraft.cli.common.headline import trouble
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import print_json, printable
 from licraft.errors import LicraftError, PoolUnavailable
-from licraft.monitoring.troubles import is_more_urgent, key_of
+from licraft.monitoring.troubles import is_more_urgent, key_of, topic_of
 from licraft.offline.folder import folder
 from licraft.wire import PoolView
 
 _AT_ONCE = 9
 _NOTICED_S = 5.0
+_ADVICE = "* "
 
 
 @click.command()
@@ -38,50 +39,57 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
 
     It asks every server, and tells once more when a trouble is over. The exit status is 0 if
     all is well, 1 if there is trouble, also trouble that was told before, and 3 if no server
-    answers. Nothing is printed if nothing is new. So a timer can run it and mail its output:
+    answers. Advice on seats that lacked begins with `*`, and is no trouble. Nothing is printed if
+    nothing is new. So a timer can run it and mail its output:
 
     \b
     */5 * * * *  licraft check
     licraft check --all
     """
-    found, status = _trouble(pool)
+    found, advice, status = _trouble(pool)
     path = seen or _usual_file(pool)
-    before = _read(path)
+    lines = _read(path)
+    before = {key_of(line): line for line in lines if not line.startswith(_ADVICE)}
+    advised = {topic_of(line) for line in lines if line.startswith(_ADVICE)}
+    marked = [_ADVICE + line for line in advice]
     now = {key_of(line): line for line in found}
     news = [
         line for key, line in now.items() if key not in before or is_more_urgent(line, before[key])
     ]
     over = [line for key, line in before.items() if key not in now]
-    told = found if again else news
+    told = [f"! {line}" for line in (found if again else news)]
+    told += [line for line in marked if again or topic_of(line) not in advised]
     if pool.as_json:
-        print_json({"well": not found, "trouble": found, "new": news, "over": over})
+        print_json(
+            {"well": not found, "trouble": found, "new": news, "over": over, "advice": advice}
+        )
     else:
-        for line in [*(f"! {line}" for line in told), *(f"over: {line}" for line in over)]:
+        for line in [*told, *(f"over: {line}" for line in over)]:
             click.echo(printable(line))
         if sys.stdout.isatty() and not (told or over):
             known = "nothing new; `licraft check --all` repeats what was told before"
             click.echo(known if found else "all is well")
-    if news or over:
+    if news or over or advised != set(map(topic_of, marked)):
         told_before = {key: before[key] for key, line in now.items() if line not in news}
-        _write(path, now | told_before)
+        _write(path, [*(now | told_before).values(), *marked])
     return status
 
 
-def _trouble(pool: PoolOptions) -> tuple[list[str], int]:
-    """The trouble of the pool, also servers that cannot be reached from here; exit status."""
+def _trouble(pool: PoolOptions) -> tuple[list[str], list[str], int]:
+    """The trouble of the pool, also servers that cannot be reached from here; advice; status."""
     try:
-        found, silent = _look(pool)
+        seen, found, silent = _look(pool)
         if silent:
             time.sleep(_NOTICED_S)  # A server that has just failed is soon down for the pool, too.
-            found, silent = _look(pool)
+            seen, found, silent = _look(pool)
     except PoolUnavailable as fault:
-        return [str(fault)], UNAVAILABLE
+        return [str(fault)], [], UNAVAILABLE
     found = list({key_of(line): line for line in [*found, *silent]}.values())
-    return found, DENIED if found else OK
+    return found, seen.advice, DENIED if found else OK
 
 
-def _look(pool: PoolOptions) -> tuple[list[str], list[str]]:
-    """The trouble that all servers tell, and a line for each that is up and does not answer."""
+def _look(pool: PoolOptions) -> tuple[PoolView, list[str], list[str]]:
+    """The pool, the trouble that all servers tell, and a line for each that is up and silent."""
     with pool.client() as client:
         seen = client.pool()
     found, silent = trouble(seen), []
@@ -93,7 +101,7 @@ def _look(pool: PoolOptions) -> tuple[list[str], list[str]]:
             found += trouble(view)
         else:
             silent.append(f"server {server.name} does not answer here: {view}")
-    return found, silent
+    return seen, found, silent
 
 
 def _view(pool: PoolOptions) -> PoolView | LicraftError:
@@ -110,21 +118,21 @@ def _usual_file(pool: PoolOptions) -> Path:
     return Path(folder()).parent / "checked" / f"{name}.json"
 
 
-def _read(path: Path) -> dict[str, str]:
-    """The lines that were told and are not over, by their keys; none if the file is damaged."""
+def _read(path: Path) -> list[str]:
+    """The lines that were told and are not over; none if the file is damaged."""
     try:
         told = json.loads(path.read_text("utf-8"))
     except (OSError, ValueError):
-        return {}
+        return []
     lines: Iterable[object] = told if isinstance(told, list) else ()
-    return {key_of(line): line for line in lines if isinstance(line, str)}
+    return [line for line in lines if isinstance(line, str)]
 
 
-def _write(path: Path, told: dict[str, str]) -> None:
+def _write(path: Path, told: list[str]) -> None:
     aside = path.with_name(f"{path.name}.new")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        aside.write_text(json.dumps([*told.values()]), "utf-8")
+        aside.write_text(json.dumps(told), "utf-8")
         aside.replace(path)
     except OSError as fault:
         raise NotPossible(

@@ -39,7 +39,7 @@ COMMANDS = {
     "report": "Report on past use, and how many seats are enough.",
     "policy": "Say who may use which features.",
     "audit": "Show and verify the record of administrators' changes.",
-    "pool": "Save and restore a pool, or print its key for vendors.",
+    "pool": "Change, save and restore a pool, or print its key.",
     "distribution": "Set how many seats each server should have.",
     "allocations": "Put licensed seats in service, or retire them.",
     "borrowing": "Limit how servers borrow seats from each other.",

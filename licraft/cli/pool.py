@@ -7,6 +7,7 @@ import shlex
 import time
 from contextlib import suppress
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,11 +18,13 @@ from licraft.cli.common.failures import NotPossible
 from licraft.cli.common.next_steps import path, print_steps, program, start_servers
 from licraft.cli.common.options import PoolOptions, pool_options, read_token
 from licraft.cli.common.output import listed, printable, say, since
+from licraft.cli.pool_set import set_pool
 from licraft.configuration.addresses import parse_address
 from licraft.configuration.pool_archive import (
     SECRET,
     PoolArchive,
     read_archive,
+    usage_in,
     write_archive,
     write_folder,
 )
@@ -40,7 +43,7 @@ if TYPE_CHECKING:
 
 @click.group()
 def pool() -> None:
-    """Save and restore a pool, or print its key for vendors."""
+    """Change, save and restore a pool, or print its key."""
 
 
 @pool.command()
@@ -139,6 +142,9 @@ def _key_of(secret: bytes) -> str:
     return ""
 
 
+pool.add_command(set_pool)
+
+
 @pool.command()
 @click.argument("file", type=_FILE)
 @click.option(
@@ -189,7 +195,7 @@ def restore(pool: PoolOptions, file: Path, directory: Path | None, now: bool) ->
         if policy:
             client.install_policy(policy, anyway=True)
         if not now:
-            wait_s = state.ttl_s * (1 + state.drift)
+            wait_s = state.relied_s * (1 + state.drift)
             say(
                 f"waiting for {shown_duration(math.ceil(wait_s))}: until then programs may use"
                 " seats of the lost servers"
@@ -198,6 +204,10 @@ def restore(pool: PoolOptions, file: Path, directory: Path | None, now: bool) ->
         if license:
             client.install_license(license)
         codes = client.license().codes
+    for server in seen.servers:
+        with pool.at(server.url).client() as client:
+            for part, lines in enumerate(chain(usage_in(file), [b""])):
+                client.restore_usage(part, lines.decode("utf-8", "replace"))
     pool.print(
         {"pool": saved.pool, "time": saved.time},
         f"the pool {printable(saved.pool)} goes on from {saved.time}, {since(saved.time)} ago\n"

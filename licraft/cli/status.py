@@ -29,7 +29,7 @@ def status(pool: PoolOptions) -> None:
     """Show the pool: servers, seats and trouble.
 
     The first server that answers tells for the whole pool. Lines that begin with `!` are
-    for an administrator to look at.
+    for an administrator to look at, and lines with `*` advise on seats that lacked.
 
     \b
     licraft status
@@ -47,12 +47,14 @@ def show(pool: PoolOptions) -> None:
         return
     click.echo(fitted(headline(seen, features)))
     click.echo(
-        f"pool {printable(seen.pool)}   leader {printable(seen.leader or 'none')}"
+        f"pool {printable(seen.shown_as or seen.pool)}   leader {printable(seen.leader or 'none')}"
         f"   license {seen.license.sequence or 'none'}"
         f"   seen by {printable(seen.server)} ({printable(seen.state)})"
     )
     for line in troubles:
         click.echo(fitted(f"! {line}"))
+    for line in seen.advice:
+        click.echo(fitted(f"* {line}"))
     click.echo()
     print_table(_SERVERS, seen.servers, ("ROLE", "ALLOCATED"))
     if features:

@@ -35,6 +35,7 @@ from licraft.monitoring.history import History
 from licraft.monitoring.license_preview import LicensePreview
 from licraft.monitoring.queue import QueueList
 from licraft.monitoring.rules import RuleList
+from licraft.pool_bodies import PoolSettings, SavedUsage
 from licraft.wire import (
     MAX_LICENSE_BYTES,
     AllocationsRequest,
@@ -221,6 +222,13 @@ class AsyncPoolCalls(ABC):
         """
         await self._change("PUT", "/v1/saved", type(None), saved)
 
+    async def restore_usage(self, part: int, lines: str) -> None:
+        """Give one server of a restored pool a part of the lost pool's usage log.
+
+        Parts are numbered from 0, and the last one has no lines.
+        """
+        await self._change("PUT", "/v1/saved/usage", type(None), SavedUsage(part, lines))
+
     async def add_code(
         self,
         code: str,
@@ -241,6 +249,10 @@ class AsyncPoolCalls(ABC):
         It goes back by at most what it has gone ahead at once in the last 7 days.
         """
         return await self._change("POST", "/v1/clock", ClockAnswer)
+
+    async def set_pool(self, *, ttl: float | None = None, shown_as: str | None = None) -> PoolView:
+        """Change the pool's `ttl`, in seconds, or the name that people see. Safe to repeat."""
+        return await self._change("PUT", "/v1/pool", PoolView, PoolSettings(ttl, shown_as))
 
     async def lead(self, server: str) -> LeaderAnswer:
         """Make `server` the leader, and wait until it leads."""
@@ -443,8 +455,10 @@ class PoolCalls(ABC):
     install_policy = blocking(AsyncPoolCalls.install_policy)
     saved = blocking(AsyncPoolCalls.saved)
     restore = blocking(AsyncPoolCalls.restore)
+    restore_usage = blocking(AsyncPoolCalls.restore_usage)
     add_code = blocking(AsyncPoolCalls.add_code)
     set_clock = blocking(AsyncPoolCalls.set_clock)
+    set_pool = blocking(AsyncPoolCalls.set_pool)
     lead = blocking(AsyncPoolCalls.lead)
     add_server = blocking(AsyncPoolCalls.add_server)
     remove_server = blocking(AsyncPoolCalls.remove_server)

@@ -10,7 +10,7 @@ import tarfile
 import tempfile
 import time
 import zlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from io import BytesIO
 from pathlib import Path
@@ -22,6 +22,7 @@ from licraft.errors import SettingsError
 SECRET = "pool.secret"
 FOLDER, KNOWN, USAGE = "pool/", "saved/", "saved/usage/"
 _PRIVATE, _OPEN = 0o600, 0o644
+_PART_BYTES = 512 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +97,15 @@ def read_archive(path: Path) -> PoolArchive:
     if not folder or not known:
         raise SettingsError(str(path), ["expected a file that `licraft pool save` wrote"])
     return PoolArchive(folder, known, frozenset(private))
+
+
+def usage_in(path: Path) -> Iterator[bytes]:
+    """The usage log in a file that `read_archive` has read, many whole lines at a time."""
+    with tarfile.open(path, "r:gz") as archive:
+        for entry in archive:
+            if entry.name.startswith(USAGE) and (file := archive.extractfile(entry)) is not None:
+                while lines := file.readlines(_PART_BYTES):
+                    yield b"".join(lines)
 
 
 def write_folder(archive: PoolArchive, folder: Path, servers: Sequence[ListedServer]) -> list[str]:

@@ -189,6 +189,7 @@ class Notify(Section):
     """Who is told of trouble that lasts."""
 
     after_s: Annotated[float, _duration(0, 86400), Field(alias="after")] = 120.0
+    advice: bool = True
     mail: MailSettings | None = None
     webhook: WebhookSettings | None = None
     command: FilePath | None = None

@@ -6,6 +6,9 @@ between the rates of two clocks: a wait for another clock is longer by that.
 
 from __future__ import annotations
 
+LEASES_PER_TTL = 4
+"""A `ttl` lasts for so many leases at least: clients have to outlast the loss of a server."""
+
 
 def lease_end(first_proposed_s: float, lease_s: float) -> float:
     """When a lease ends that was renewed; it counts from the first proposal of the renewal."""
@@ -30,3 +33,8 @@ def expiry(heard_s: float, ttl_s: float, drift: float) -> float:
 def recovery_end(started_s: float, ttl_s: float, drift: float) -> float:
     """When a server that has lost its record may grant seats again."""
     return started_s + ttl_s * (1 + drift)
+
+
+def former_ttl_end(changed_s: float, lease_s: float, former_ttl_s: float, drift: float) -> float:
+    """When no client relies on a former `ttl`: servers may tell it until their leases end."""
+    return changed_s + (lease_s + former_ttl_s) * (1 + drift)

@@ -38,6 +38,9 @@ def saved_part(state: PoolState) -> PoolState:
         pool_key=state.pool_key,
         taken_off_s=state.taken_off_s,
         jumps=state.jumps,
+        shown_as=state.shown_as,
+        ttl_index=state.ttl_index,
+        former_ttl_s=state.former_ttl_s,
         rights=rights,
         kept=kept,
         bookings={

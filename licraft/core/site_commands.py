@@ -38,6 +38,25 @@ class RestorePool(Command):
 
 
 @dataclass(frozen=True, slots=True)
+class SetPool(Command):
+    """Change the `ttl` that clients are told, or the name that people see; None leaves one."""
+
+    SINCE: ClassVar[int] = 3
+
+    ttl_s: float | None = None
+    shown_as: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ForgetTtl(Command):
+    """Note that no client relies on a longer `ttl` from before the change at this log index."""
+
+    SINCE: ClassVar[int] = 3
+
+    index: int
+
+
+@dataclass(frozen=True, slots=True)
 class ServeFirst(Command):
     """Serve a client that waits for seats before all others; `who` describes it for the audit."""
 

@@ -156,6 +156,17 @@ class PoolState:
     """The time of the saved state from which the pool goes on, and that of its restoration."""
     notices: dict[str, Notice] = field(default_factory=dict, metadata=since(3))
     """The trouble that people are told of, by a key that stays the same while it lasts."""
+    shown_as: str = field(default="", metadata=since(3))
+    """The name that people see, if it is not `pool`."""
+    ttl_index: int = field(default=0, metadata=since(3))
+    """The log index at which an administrator last set `ttl_s`."""
+    former_ttl_s: float = field(default=0.0, metadata=since(3))
+    """A longer `ttl_s` of before, while clients may still rely on it."""
+
+    @property
+    def relied_s(self) -> float:
+        """The longest `ttl` on which a client may rely: every wait for clients goes by it."""
+        return max(self.ttl_s, self.former_ttl_s)
 
     @property
     def formed(self) -> bool:

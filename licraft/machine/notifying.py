@@ -47,6 +47,12 @@ class Message:
     since: str
     """When it has begun, in UTC."""
     over: bool = False
+    is_advice: bool = False
+
+    @property
+    def state(self) -> str:
+        """One of `begun`, `over` and `advice`."""
+        return "advice" if self.is_advice else "over" if self.over else "begun"
 
     @property
     def headline(self) -> str:
@@ -124,7 +130,7 @@ class Webhook:
         """Send a message; raises NotTold."""
         body = json.dumps(
             {
-                "type": "trouble.over" if message.over else "trouble.begun",
+                "type": "advice" if message.is_advice else f"trouble.{message.state}",
                 "timestamp": message.since,
                 "data": {"pool": message.pool, "server": message.server, "text": message.text},
             }
@@ -165,7 +171,7 @@ class Program:
         """Run it; raises NotTold if it does not end with status 0 in time."""
         about = {
             "LICRAFT_NOTICE": message.id,
-            "LICRAFT_NOTICE_STATE": "over" if message.over else "begun",
+            "LICRAFT_NOTICE_STATE": message.state,
             "LICRAFT_POOL": message.pool,
         }
         try:

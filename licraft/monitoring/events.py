@@ -43,6 +43,8 @@ class EventKind(str, Enum):
     LICENSE = "license"
     DISTRIBUTION = "distribution"
     ADMINISTRATION = "administration"
+    TROUBLE = "trouble"
+    """A trouble has lasted for a while, or is over: then `reason` is `over`."""
     MISSED = "missed"
     """There were more events than are kept: `count` are missing here."""
     OTHER = "other"

@@ -7,6 +7,10 @@ import re
 _WHEN = re.compile(r"\b(?:in ([0-9]+) days|tomorrow|today)\b")
 _DOWN = re.compile(r"\A(server \S+ is down):.*")
 """The fate of the server's seats stands behind it, and changes."""
+_TOKENS = re.compile(r"\A.* (have different access tokens)")
+"""The servers that are up stand before it."""
+_NUMBER = re.compile(r"(?<!\Aserver )(?<=[ (])[0-9](?:[\w.:-]*\w)?")
+"""A count, a time or a day. Digits in the names of servers and features tell troubles apart."""
 _TOLD_ANEW = (1, 7, 14)
 """So many days before the end of a license people are told of it once more."""
 
@@ -14,7 +18,12 @@ _TOLD_ANEW = (1, 7, 14)
 def key_of(line: str) -> str:
     """The same for all lines that tell one trouble, as `grants nothing for another 41 s`."""
     trouble = _DOWN.sub(r"\1", _WHEN.sub("soon", line))
-    return re.sub("[0-9]+", "0", trouble)
+    return _NUMBER.sub("N", _TOKENS.sub(r"servers \1", trouble))
+
+
+def topic_of(advice: str) -> str:
+    """The same for all lines of advice on one topic, whichever features they name."""
+    return advice.partition(":")[0]
 
 
 def is_more_urgent(line: str, told: str) -> bool:

@@ -108,6 +108,7 @@ class EngineStatus:
     certificate_ends_s: Mapping[str, float] = field(default_factory=dict)
     turned_away: str = ""  # why another server refuses this one, while none is connected
     dismissed: str = ""  # why it can never take part with its data, whatever time brings
+    silent: Mapping[str, str] = field(default_factory=dict)  # why servers are not connected
 
 
 class Engine(Protocol):

@@ -19,6 +19,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
 from licraft.errors import PeerUnreachable, SettingsError
 from licraft.machine.certificates import (
@@ -36,6 +37,7 @@ from licraft.replication.library import Node, Transport
 from licraft.replication.listener import PeerListener
 from licraft.replication.messages import PING, RAFT, Message, encode
 from licraft.replication.peer_connection import PeerConnection
+from licraft.replication.silence import why_silent
 
 log = logging.getLogger(__name__)
 
@@ -46,6 +48,8 @@ SILENCE_S = 2.0
 PING_S = 0.5
 ALONE_CHECK_S = 3.0
 RETRY_S = (0.1, 1.0)
+
+P = TypeVar("P", bound=asyncio.Protocol)
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +128,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self._connections: dict[str, PeerConnection] = {}
         self.connected: frozenset[str] = frozenset()
         """The servers with a live connection; another set after each change."""
+        self.silent: Mapping[str, str] = {}
+        """Why servers have not been connected for some seconds; another map after each look."""
         # In the order in which they came.
         self._strangers: dict[PeerConnection, None] = {}
         self._listener = PeerListener(lambda: PeerConnection(self, None), CONNECT_S)
@@ -149,7 +155,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         if not reachable_by_all:
             await self._listener.open(host, port)
         loop = asyncio.get_running_loop()
-        self._watching = [loop.create_task(self._watch()), loop.create_task(self._check_if_alone())]
+        watches = self._watch(), self._check_if_alone(), self._look_at_silent()
+        self._watching = [loop.create_task(watch) for watch in watches]
         self._started = True
         self._follow_addresses()
 
@@ -387,6 +394,11 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
     # Tasks.
 
     async def _connect(self, server: str, *, check: bool) -> PeerConnection:
+        """Begin a connection of the pool with a server; raises OSError."""
+        _, connection = await self._dial(server, lambda: PeerConnection(self, server, check=check))
+        return connection
+
+    async def _dial(self, server: str, protocol: Callable[[], P]) -> tuple[asyncio.Transport, P]:
         """Connect to a server within `CONNECT_S` (L7), look-ups apart; raises OSError."""
         address = self._addresses.address(server)
         if address is None:
@@ -396,14 +408,13 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             raise ConnectionError(unknown)
         found = self._names.addresses(host)
         async with asyncio.timeout(CONNECT_S):
-            _, connection = await asyncio.get_running_loop().create_connection(
-                lambda: PeerConnection(self, server, check=check),
+            return await asyncio.get_running_loop().create_connection(
+                protocol,
                 found[self._addresses.rounds(server) % len(found)],
                 port,
                 ssl=self._dialing,
                 server_hostname="" if self.secure else None,
             )
-        return connection
 
     async def _keep_dialing(self, server: str) -> None:
         """Connect to `server` again whenever there is no connection."""
@@ -433,6 +444,17 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             for name in sorted(self._addresses.others):
                 if not self._connections and name > self.server:
                     await self.check(name, CONNECT_S)
+
+    async def _look_at_silent(self) -> None:
+        """Find out why servers are missing that were missing at the last look, too."""
+        missing: frozenset[str] = frozenset()
+        while True:
+            await asyncio.sleep(until_next(ALONE_CHECK_S))
+            before, missing = missing, frozenset(self._addresses.others) - self.connected
+            self.silent = {
+                name: await why_silent(self._dial(name, asyncio.Protocol))
+                for name in sorted(before & missing)
+            }
 
     async def _watch(self) -> None:
         """Ping quiet peers; close connections that are silent or never say hello (L6)."""

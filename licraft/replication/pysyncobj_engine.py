@@ -327,6 +327,7 @@ class PySyncObjEngine(Engine):
             turned_away=self._peers.turned_away,
             dismissed=self._peers.dismissed,
             certificate_ends_s=self._peers.certificate_ends_s,
+            silent=self._peers.silent,
         )
 
     async def transfer(self, server: str) -> None:

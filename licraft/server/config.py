@@ -23,7 +23,8 @@ class ServerConfig:
 
     A pool that this server forms has its key pair from `secret`, 32 bytes in hexadecimal, or else a
     random one.
-    People are told of trouble that lasts for `notify_after_s`, by all `channels`.
+    People are told of trouble that lasts for `notify_after_s`, by all `channels`; with
+    `notify_advice` also of seats that lacked.
 
     A wall clock that has jumped is believed when it has stood for `wall_believed_after_s`.
     """
@@ -48,3 +49,4 @@ class ServerConfig:
     wall_believed_after_s: float = 4 * 3600.0
     channels: tuple[Channel, ...] = ()
     notify_after_s: float = 120.0
+    notify_advice: bool = True

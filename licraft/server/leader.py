@@ -33,9 +33,9 @@ from licraft.core.commands import (
 )
 from licraft.core.events import Applied, Moved, ServerCameUp
 from licraft.core.kept import End, KeptFor
-from licraft.core.leases import down_due, reclaim_due
+from licraft.core.leases import down_due, former_ttl_end, reclaim_due
 from licraft.core.outcomes import Outcome
-from licraft.core.site_commands import EndBooking, EndKept
+from licraft.core.site_commands import EndBooking, EndKept, ForgetTtl
 from licraft.core.state import ServerState, ServerStatus
 from licraft.core.table import FeatureSeats, PendingBorrow
 from licraft.errors import NotExecuted, OutcomeUnknown
@@ -80,6 +80,8 @@ class Leader:
         self._moved: deque[tuple[int, float]] = deque(maxlen=_MOVES)
         self._inherited_index = self._forgotten_index = 0
         self._forget_due_s = self._kept_due_s = 0.0
+        # The log index of the last change of `ttl`, and since when this server has led with it.
+        self._ttl_changed = 0, 0.0
         # What is being committed, and since when each server is asked to give to a borrow.
         self._busy: set[object] = set()
         self.any_borrow = derived(self._any_borrow, of=lambda: here.state.index)
@@ -122,6 +124,7 @@ class Leader:
             self._steady.clear()
         self._look_for_lost_servers()
         self._forget_moves()
+        self._forget_ttl()
         self._free_expired()
         self._complete_membership(status)
         if self._lease.may_grant():
@@ -202,7 +205,7 @@ class Leader:
             elif server.status is ServerStatus.DOWN and not server.reclaimed:
                 index, applied_s = self._down.get(server.name, (0, 0.0))
                 down_s = max(self._since_s, applied_s if index == server.down_index else 0.0)
-                due_s = reclaim_due(down_s, state.ttl_s, state.drift)
+                due_s = reclaim_due(down_s, state.relied_s, state.drift)
                 yield due_s, Reclaim(server.name, server.down_index)
 
     def _forget_moves(self) -> None:
@@ -211,7 +214,7 @@ class Leader:
         now = self._here.now()
 
         def is_over(moved_s: float) -> bool:
-            return now > reclaim_due(max(self._since_s, moved_s), state.ttl_s, state.drift)
+            return now > reclaim_due(max(self._since_s, moved_s), state.relied_s, state.drift)
 
         if is_over(0.0):
             self._forgotten_index = max(self._forgotten_index, self._inherited_index)
@@ -226,6 +229,17 @@ class Leader:
                 self._forget_due_s = now + _FORGET_EACH_S
                 self._propose(ForgetMoves(self._forgotten_index))
                 return
+
+    def _forget_ttl(self) -> None:
+        """Have waits follow a shorter `ttl` when no client can rely on the former one."""
+        state, now = self._here.state, self._here.now()
+        if not state.former_ttl_s:
+            return
+        if self._ttl_changed[0] != state.ttl_index:
+            self._ttl_changed = state.ttl_index, now
+        index, changed_s = self._ttl_changed
+        if now > former_ttl_end(changed_s, state.lease_s, state.former_ttl_s, state.drift):
+            self._propose(ForgetTtl(index))
 
     def _free_expired(self) -> None:
         """Free the seats that the pool has kept for somebody until now."""

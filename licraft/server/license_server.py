@@ -61,6 +61,8 @@ from licraft.server.clients.uses import Uses
 from licraft.server.config import ServerConfig
 from licraft.server.draining import Draining
 from licraft.server.events.denials import Denials
+from licraft.server.events.earlier_usage import QUESTION as USAGE
+from licraft.server.events.earlier_usage import EarlierUsage
 from licraft.server.events.exchange import QUESTION as EVENTS
 from licraft.server.events.exchange import Exchange
 from licraft.server.events.stream import Events
@@ -140,6 +142,7 @@ class LicenseServer:
             keep_s=config.usage_keep_s,
             names=config.usage_names,
         )
+        self._earlier_usage = EarlierUsage(here, config.data_dir / "usage", self._usage_log.writer)
         self._news = news = News(here, lease, events)
 
         # Its seats.
@@ -207,12 +210,23 @@ class LicenseServer:
 
         # Its administrators.
         self._audit_log = audit_log = AuditLog(config.data_dir / "audit.log")
-        trouble = Trouble(here, lease, keeper, audit_log, time, rules, prover, self._usage_log)
+        self.kept = kept = KeptSeats(replicated, rules)
+        self._history = history = UseHistory(replicated, grants, denials, clock, kept)
+        trouble = Trouble(
+            here,
+            lease,
+            keeper,
+            audit_log,
+            time,
+            rules,
+            prover,
+            self._usage_log,
+            events,
+            lambda: history.advice,
+        )
         self._told_trouble = trouble.told
         self._notices = trouble.notices
-        self.kept = kept = KeptSeats(replicated, rules)
         views = Views(here, lease, grants, reports, keeper, answers, trouble, kept)
-        self._history = UseHistory(replicated, grants, denials, clock, kept)
         watching = Watching(events, lambda: lease.stopping)
         changes = Changes(here, grants, reports, keeper, answers, views, time, rules)
 
@@ -316,9 +330,11 @@ class LicenseServer:
         self.install_license = changes.install_license
         self.preview_license = changes.preview_license
         self.install_policy = changes.install_policy
+        self.restore_usage = self._earlier_usage.restore
         self.restore = changes.restore
         self.add_code = changes.add_code
         self.set_clock = changes.set_clock
+        self.set_pool = changes.set_pool
         self.distribute = changes.distribute
         self.add_allocations = changes.add_allocations
         self.bound_borrowing = changes.bound_borrowing
@@ -415,6 +431,7 @@ class LicenseServer:
         self._told_trouble.tick(status)
         self._notices.tick(status)
         self._usage_log.tick()
+        self._earlier_usage.tick(status)
         self._history.tick()
         self.pace.ticked()
 
@@ -469,6 +486,8 @@ class LicenseServer:
             return self._exchange.take(server, body)
         if body.startswith(TROUBLE):
             return self._told_trouble.take(server, body)
+        if body.startswith(USAGE):
+            return await self._earlier_usage.answer(server, body)
         if body.startswith(RETURNS):
             answer = self._returns.answer(body)
         else:
@@ -490,6 +509,7 @@ class LicenseServer:
         self._exchange.close()
         self._told_trouble.close()
         self._notices.close()
+        self._earlier_usage.close()
         self.proposer.close()
         await self._time.close()
         await self._audit_log.close()

@@ -122,6 +122,7 @@ async def start_server(settings: Settings) -> RunningServer:
         listens_there=settings.listens_there,
         channels=channels_of(settings.notify),
         notify_after_s=settings.notify.after_s,
+        notify_advice=settings.notify.advice,
     )
     tls = settings.peer_tls
     engine_config = EngineConfig(

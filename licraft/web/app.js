@@ -39,7 +39,7 @@ function Head({ find }) {
   const state = live.value ? "live" : "connecting";
   const since = `${pool.value.server} is silent since ${moment(silent, { seconds: true })}`;
   return html`<header>
-    <b>${pool.value.pool}</b>
+    <b>${pool.value.shown_as || pool.value.pool}</b>
     <small class="soft">licenses</small>
     <input
       type="search"
@@ -61,7 +61,7 @@ function Say() {
   const known = features.value.filter(Boolean);
   const { bad, rest } = headline(pool.value, known);
   const { from } = view.value;
-  const { servers, server: own, trouble } = pool.value;
+  const { servers, server: own, trouble, advice = [] } = pool.value;
   const left = servers.some(({ name }) => name === from);
   return html`<section class="say">
     <h1 aria-live="polite">${bad && html`<span class="bad">${bad}</span> `}${rest}</h1>
@@ -69,6 +69,7 @@ function Say() {
     <ul class="trouble">
       ${left && html`<li key="/from">${from} did not answer, so ${own} shows the pool.</li>`}
       ${trouble.map((line) => html`<li key=${line}>${line}</li>`)}
+      ${advice.map((line) => html`<li class="advice" key=${line}>${line}</li>`)}
     </ul>
   </section>`;
 }
@@ -112,7 +113,7 @@ function SignIn() {
 effect(() => {
   if (!pool.value || !names.value.length) return;
   const { bad, rest } = headline(pool.value, features.value.filter(Boolean));
-  document.title = printable(`${pool.value.pool}: ${bad || rest}`);
+  document.title = printable(`${pool.value.shown_as || pool.value.pool}: ${bad || rest}`);
 });
 
 render(html`<${Page} />`, document.body);

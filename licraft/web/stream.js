@@ -15,7 +15,7 @@ const QUIET_MS = 300;
 
 /** All kinds of events but those of checkouts, which can be thousands a second. */
 const RARE =
-  "waiting,denied,revoked,expired,borrowed,moved,adopted,reclaimed,offline,leader,server,license,distribution,administration";
+  "waiting,denied,revoked,expired,borrowed,moved,adopted,reclaimed,offline,leader,server,license,distribution,administration,trouble";
 
 /** The latest events, the newest first. */
 export const events = signal([]);

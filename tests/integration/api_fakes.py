@@ -309,6 +309,12 @@ class FakeLicenseServer:
     async def saved(self) -> SavedPool:
         return SavedPool("acme", "2026-11-21T12:00:00Z", "")
 
+    async def set_pool(self, request) -> PoolView:
+        return self.pool()
+
+    async def restore_usage(self, request) -> None:
+        pass
+
     async def restore(self, request: SavedPool) -> None:
         self.installed.append(request.state)
 

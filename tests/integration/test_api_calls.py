@@ -224,7 +224,7 @@ async def test_unknown_paths_and_wrong_methods():
             assert answer.headers["content-type"] == "application/problem+json"
             assert answer.json()["code"] == "not_found"
         for method, path, allow in [
-            ("PATCH", "/v1/pool", "GET, HEAD"),
+            ("PATCH", "/v1/pool", "GET, HEAD, PUT"),
             ("DELETE", "/v1/authorizations", "GET, HEAD, POST"),
             ("POST", "/v1/license", "GET, HEAD, PUT"),
             ("GET", "/v1/checkins", "POST"),

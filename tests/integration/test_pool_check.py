@@ -20,7 +20,8 @@ def test_each_trouble_is_told_once_and_when_it_is_over(make_pool, tmp_path):
     assert status == 1
     assert "! server gamma " in told
     wait_for(lambda: check() == (1, ""), 30, "it is known")
-    assert "! server gamma is down" in check("--all")[1]
+    reason = "! server gamma is down: its machine answers, and no server listens there"
+    wait_for(lambda: reason in check("--all")[1], 30, "the reason is known")
     pool.start("gamma")
     assert "over: server gamma is down" in wait_for(lambda: check()[1], 30, "gamma is back")
     wait_for(lambda: check() == (0, ""), 30, "all is well again")
@@ -54,3 +55,18 @@ def test_the_pool_tells_people_by_a_command(make_pool):
     done = pool.licraft("notify", "--config", "alpha.yaml")
     assert done.returncode == 1
     assert "No such file" in done.stdout
+
+
+def test_a_program_goes_on_with_another_ttl_and_the_pool_is_shown_by_another_name(make_pool):
+    pool = make_pool({"cad": 3}, servers=1)
+    held = pool.checkout("alpha")
+    done = pool.licraft("pool", "set", "--ttl", "10m", "--name", "Acme Robotics")
+    assert done.stdout == "the pool acme, shown as Acme Robotics, has a ttl of 10m\n"
+    renewed = pool.ask("alpha", "POST", "/v1/heartbeats", {"tokens": [held["token"]]})
+    assert [(each["status"], each["ttl"]) for each in renewed["results"]] == [("renewed", 600)]
+    shown = pool.licraft("status").stdout
+    assert "pool Acme Robotics " in shown
+    assert "configured with ttl" not in shown
+    refused = pool.licraft("pool", "set", "--ttl", "0.3s")
+    assert refused.returncode != 0
+    assert "at least 4 times the lease" in refused.stderr

@@ -5,6 +5,7 @@ import stat
 import tarfile
 from shutil import copy
 
+import httpx
 import pytest
 from support.processes import forker, free_ports, wait_for
 
@@ -32,6 +33,10 @@ def license_for_this_pool(pool, count):
     key = pool.get(pool.names[0], "/v1/pool")["pool_key"]
     code = make_code(pool.vendor, feature="cad", count=count, pool_key=key)
     return write_license_file("acme", 1, [read_code(code, [pool.vendor.public])])
+
+
+def read_log(url, token):
+    return httpx.get(f"{url}/v1/usage", headers={"authorization": f"Bearer {token}"}).content
 
 
 def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
@@ -74,6 +79,9 @@ def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
     assert any("add allocations" in what for what in whats[:-3])
     run(pool, tmp_path, "offline", "return", "cad", *at, *map(str, admin))
     wait_for(lambda: pool.feature("alpha")["commuters"] == 0, 5, "the offline seats are back")
+
+    for url in pool.urls.values():  # Each server knows who took seats offline in the lost pool.
+        assert b'"kind":"offline"' in read_log(url, pool.admin).split(b"restore pool")[0]
 
     with tarfile.open(file) as saved:
         saved.extractall(tmp_path / "again")

@@ -70,6 +70,7 @@ TRIED: dict[str, list[str]] = {
         f"log: {{level: {value}}}" for value in ("info", "debug", "warning", "error", "fatal")
     ],
     "notify.after": [f"notify: {{after: {value}}}" for value in ("2m", "0s", "1d", "25h")],
+    "notify.advice": ["notify: {advice: true}", "notify: {advice: false}"],
     "notify.command": ["notify: {command: /usr/local/bin/tell}"],
     "notify.mail": [
         "notify: {mail: {to: [a@b.example], from: c@d.example}}",

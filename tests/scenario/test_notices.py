@@ -4,6 +4,7 @@ import pytest
 
 from licraft.machine.notifying import NotTold
 from licraft.testing import InProcessPool
+from licraft.wire import CheckoutRequest
 
 
 class People:
@@ -105,3 +106,55 @@ async def test_a_channel_that_fails_repeats_nothing_at_the_others(people):
         chat.away = False
         await pool.until(lambda: line in chat.heard(), within_s=120.0)
         assert people.heard().count(line) == 1
+
+
+async def test_servers_whose_names_differ_in_a_digit_are_told_apart(people):
+    async with InProcessPool([f"lic{n}" for n in range(5)], channels=[people]) as pool:
+        await pool.install({"cad": 6})
+        for name in ("lic3", "lic4"):
+            pool.crash(name)
+            await pool.advance(140.0)
+        assert [line.split(":")[0] for line in people.heard()] == [
+            "server lic3 is down",
+            "server lic4 is down",
+        ]
+
+
+async def test_trouble_is_an_event_also_where_nobody_is_told():
+    async with a_pool() as pool:
+        await pool.install({"cad": 6})
+        for files in (["old.yaml is odd"], []):
+            pool.server("gamma").note_files(files)
+            await pool.advance(30.0)
+        events = [told.event for told in pool.server("beta").events.after(0)]
+        assert [(e.text, e.reason) for e in events if e.kind == "trouble"] == [
+            ("server gamma: old.yaml is odd", ""),
+            ("over: server gamma: old.yaml is odd", "over"),
+        ]
+        assert not pool.server("beta").state.notices
+
+
+async def test_a_feature_that_is_full_each_day_is_told_once_a_week(people):
+    day_s = 86_400
+    pool = InProcessPool(
+        1, channels=[people], lease_s=300.0, ttl_s=day_s, tick_s=5.0, wall_believed_after_s=0.0
+    )
+    async with pool:
+        await pool.install({"cad": 1, "sim": 5})
+        _, seat = await pool.checkout("alpha", CheckoutRequest("cad"))
+
+        async def lack_seats():
+            for _ in range(20):
+                await pool.heartbeat("alpha", seat.token)
+                await pool.checkout("alpha", CheckoutRequest("cad"))
+                await pool.advance(500.0)
+
+        for days, told in ((0, 1), (1, 1), (7, 2)):
+            clock = pool.clocks["alpha"]
+            clock.set_wall(clock.wall() + days * day_s)
+            await lack_seats()
+            assert len(people.got) == told
+        assert all(each.state == "advice" for each in people.got)
+        assert people.heard()[0].startswith("full for long: cad for 2h in a day;")
+        seen = pool.server("alpha").pool()
+        assert (seen.trouble, len(seen.advice)) == ([], 1)

@@ -54,6 +54,7 @@ from licraft.core.site_commands import (
     EndKept,
     EndRights,
     ExtendKept,
+    ForgetTtl,
     InstallPolicy,
     KeepBooking,
     KeepSeats,
@@ -64,6 +65,7 @@ from licraft.core.site_commands import (
     RestorePool,
     ReturnBooked,
     ServeFirst,
+    SetPool,
     TakeRight,
 )
 from licraft.core.state import PoolState
@@ -174,6 +176,8 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     SetClock: st.builds(SetClock, integers),
     InstallPolicy: st.builds(InstallPolicy, st.builds(PolicyFile, integers, texts), st.booleans()),
     RestorePool: st.builds(RestorePool, st.builds(PoolState, texts, clock_s=integers)),
+    SetPool: st.builds(SetPool, st.none() | st.floats(0, 1e6), st.none() | texts),
+    ForgetTtl: st.builds(ForgetTtl, integers),
     NoteTrouble: st.builds(
         NoteTrouble,
         texts,

@@ -97,7 +97,7 @@ def _top(seen: Seen, view: View) -> list[Text]:
         first = Text(
             printable(headline(seen.pool, seen.features)), style="bold" if well else "bold yellow"
         )
-    about = f"pool {seen.pool.pool}, {view.order} first"
+    about = f"pool {seen.pool.shown_as or seen.pool.pool}, {view.order} first"
     if view.feature:
         about = _about(view.feature, seen)
     if view.search and not view.typing:

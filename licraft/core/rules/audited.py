@@ -22,7 +22,7 @@ from licraft.core.outcomes import DONE, Outcome
 from licraft.core.policy import PolicyFile
 from licraft.core.rules.pool_clock import LAST_SECOND
 from licraft.core.rules.registry import RULES, applies
-from licraft.core.site_commands import InstallPolicy
+from licraft.core.site_commands import InstallPolicy, SetPool
 from licraft.core.state import PoolState
 
 MAX_TEXT = 400
@@ -79,6 +79,8 @@ def _described(state: PoolState, command: Command) -> dict[str, str]:
         return _license(state)
     if isinstance(command, InstallPolicy):
         return {"policy": _text(state.policy)}
+    if isinstance(command, SetPool):
+        return {"ttl": f"{state.ttl_s:g}", "shown as": state.shown_as}
     if isinstance(command, SetClock):
         return {"clock": _pool_time(state)}
     feature = getattr(command, "feature", None)

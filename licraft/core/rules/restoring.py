@@ -10,9 +10,10 @@ from licraft.core.invariants import check
 from licraft.core.outcomes import DONE, Code, Outcome, refused
 from licraft.core.rules.pool_clock import LAST_SECOND
 from licraft.core.rules.registry import applies
+from licraft.core.rules.settings import set_pool
 from licraft.core.rules.shares import are_limits
 from licraft.core.saved import kept_fit, saved_part
-from licraft.core.site_commands import RestorePool
+from licraft.core.site_commands import RestorePool, SetPool
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 
@@ -49,6 +50,7 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     if saved.time_s > state.time_s:
         state.clock_s, state.taken_off_s = saved.clock_s, saved.taken_off_s
         state.jumps = saved.jumps
+    set_pool(state, SetPool(saved.ttl_s if saved.ttl_index else None, saved.shown_as), events)
     state.restored = saved.time_s, state.time_s
     if not state.audit.count:
         state.audit = saved.audit

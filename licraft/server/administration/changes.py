@@ -32,11 +32,12 @@ from licraft.core.commands import (
 )
 from licraft.core.distribution import format_distribution, parse_distribution
 from licraft.core.kept import End, KeptFor
+from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.outcomes import Code, Effect, Outcome
 from licraft.core.policy import PolicyFile
 from licraft.core.record import Checkout
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
-from licraft.core.site_commands import EndKept, InstallPolicy, RestorePool, ServeFirst
+from licraft.core.site_commands import EndKept, InstallPolicy, RestorePool, ServeFirst, SetPool
 from licraft.core.table import FeatureSeats
 from licraft.errors import (
     LicenseError,
@@ -49,6 +50,7 @@ from licraft.errors import (
 )
 from licraft.monitoring.license_preview import LicensePreview
 from licraft.policies.doubts import doubts
+from licraft.pool_bodies import PoolSettings
 from licraft.replication.address_book import split_address
 from licraft.server.administration.views import Views
 from licraft.server.clients.access_rules import QUESTION as POLICY
@@ -72,6 +74,7 @@ from licraft.wire import (
     LeaderAnswer,
     PolicyInstalled,
     PolicyRequest,
+    PoolView,
     Problem,
     SavedPool,
     ServerAnswer,
@@ -223,6 +226,17 @@ class Changes:
         return Problem(status, fault.code, str(fault), sequence=self._here.state.license.sequence)
 
     # -- servers ---------------------------------------------------------------------------
+
+    async def set_pool(self, request: PoolSettings) -> PoolView | Problem:
+        """Change the `ttl` of the pool, or the name that people see."""
+        outcome = await self._commit(SetPool(request.ttl, request.shown_as))
+        if isinstance(outcome, Problem):
+            return outcome
+        if outcome.effect is not Effect.DONE:
+            least_s = LEASES_PER_TTL * self._here.state.lease_s
+            detail = f"the ttl has to be at least {LEASES_PER_TTL} times the lease: {least_s:g} s"
+            return Problem(409, Code.INVALID_REQUEST, detail, field="ttl")
+        return self._views.pool()
 
     async def lead(self, server: str) -> LeaderAnswer | Problem:
         """Have `server` lead the pool, and wait until it does."""

@@ -14,6 +14,7 @@ from licraft.clock import Clock, iso
 from licraft.core.table import FeatureSeats
 from licraft.monitoring.events import PoolEvent
 from licraft.monitoring.history import FeatureHistory, History
+from licraft.server.administration.advice import Advice
 from licraft.server.administration.kept_seats import KeptSeats
 from licraft.server.events.denials import Denials
 from licraft.server.log.replicated_state import ReplicatedState
@@ -56,6 +57,8 @@ class UseHistory:
         self._last_denial: PoolEvent | None = None
         self._denied: Counter[str] = Counter()
         self._adding: Iterator[None] = iter(())
+        self.advice: list[str] = []
+        """The advice on the last day, as of the last long step."""
 
     def tick(self) -> None:
         """Count new denials, and add a step if one is due."""
@@ -104,6 +107,7 @@ class UseHistory:
         is_long = self._count % PER_LONG == 0
         short: _Steps = {}
         long: _Steps = {}
+        advice = Advice(STEP_S * PER_LONG)
         for number, seats in enumerate(features, 1):
             name = seats.feature
             offline = seats.commuters - self._kept.booked(name)
@@ -112,11 +116,14 @@ class UseHistory:
             if is_long:
                 merged = _merged(short[name], PER_LONG)
                 long[name] = _longer(self._long.get(name), merged, LONG_STEPS)
+                day = _told(long[name], len(long[name]) // _NUMBERS)
+                if seats.overdraft or any(day.waiting) or any(day.denied):
+                    advice.add(name, day, seats.entitled if seats.overdraft else None, offline)
             if number % _AT_ONCE == 0:
                 yield
         self._short = short
         if is_long:
-            self._long = long
+            self._long, self.advice = long, advice.lines()
 
     def _waiting(self, seats: FeatureSeats) -> int:
         """The seats that requests wait for: here, and by the borrows of all servers."""

@@ -1,8 +1,10 @@
 """Tells people of the pool's trouble: each once when it has begun, and once when it is over.
 
-The leader does, by the channels in its configuration. The replicated state knows the notices. So a
-new leader goes on where the last one was; only a message that had just been sent may come a
-second time, with the same id.
+The leader does, by an event and by the channels in its configuration. The replicated state knows
+the notices. So a new leader goes on where the last one was; only a message that had just been sent
+may come a second time, with the same id.
+
+Advice is told at most once a week for each topic, and its end is not.
 """
 
 from __future__ import annotations
@@ -17,8 +19,10 @@ from licraft.core.notices import Notice
 from licraft.core.site_commands import NoteTrouble
 from licraft.errors import ProposalError
 from licraft.machine.notifying import Channel, Message, told
-from licraft.monitoring.troubles import is_more_urgent, key_of
+from licraft.monitoring.events import EventKind
+from licraft.monitoring.troubles import is_more_urgent, key_of, topic_of
 from licraft.replication.engine import EngineStatus
+from licraft.server.events.stream import Events
 from licraft.server.log.here import Here
 
 log = logging.getLogger(__name__)
@@ -27,15 +31,21 @@ _LOOK_S = 5.0
 _RETRY_S = 60.0
 _MOST = 50
 """So many begin and end by one command."""
+_ADVICE = "advice: "
+"""The beginning of the key of advice."""
+_ADVISED_S = 7 * 86_400
+
+Lines = Callable[[], Sequence[str]]
 
 
 class Notices:
     """Tells the trouble of the pool while this server leads."""
 
-    def __init__(self, here: Here, trouble: Callable[[], Sequence[str]]) -> None:
-        """`trouble` lists the lines for administrators."""
+    def __init__(self, here: Here, events: Events, trouble: Lines, advice: Lines) -> None:
         self._here = here
+        self._events = events
         self._trouble = trouble
+        self._advice = advice if here.config.notify_advice else list
         self._due_s = float("-inf")
         self._changed_s: dict[tuple[str, bool], float] = {}
         """Since when a trouble is there, or has gone; not yet noted."""
@@ -47,8 +57,8 @@ class Notices:
 
     def tick(self, status: EngineStatus) -> None:
         """Look for news, and begin to tell them."""
-        now_s, config = self._here.now(), self._here.config
-        if not (config.channels and status.leads) or self._telling or now_s < self._due_s:
+        now_s = self._here.now()
+        if not status.leads or self._telling or now_s < self._due_s:
             return
         self._due_s = now_s + _LOOK_S
         if self._here.state.version >= NoteTrouble.SINCE:
@@ -68,23 +78,44 @@ class Notices:
     async def _tell(self) -> None:
         """Note new and past trouble, and send all notices that are due."""
         try:
-            begun, over = self._news()
-            if begun or over:
-                await self._note(begun=begun, over=over)
+            await self._note_news()
             due = [(key, notice) for key, notice in self._here.state.notices.items() if notice.due]
             for key, notice in due:
                 was_over = notice.over
-                if await self._send_all(self._message(key, notice)):
+                # Without a channel it stays due, for a leader that has one.
+                if not (was_over or self._here.config.channels):
+                    continue
+                if (was_over and key.startswith(_ADVICE)) or await self._send_all(key, notice):
                     await self._note(told=((key, was_over),))
         except ProposalError:
             pass  # The next look, here or at another leader, finds the same.
         if self.faults:
             self._due_s = self._here.now() + _RETRY_S
 
+    async def _note_news(self) -> None:
+        """Commit the trouble that has begun or is over, and tell it as events."""
+        begun, over = self._news()
+        notices = self._here.state.notices
+        ended = [notices[key].text for key in over if not key.startswith(_ADVICE)]
+        if begun or over:
+            await self._note(begun=begun, over=over)
+        for _, line in begun:
+            self._events.tell(EventKind.TROUBLE, line)
+        for line in ended:
+            self._events.tell(EventKind.TROUBLE, f"over: {line}", reason="over")
+
     def _news(self) -> tuple[tuple[tuple[str, str], ...], tuple[str, ...]]:
         """Trouble that is there for a while and was not noted, and noted trouble that has gone."""
         notices = self._here.state.notices
         lines = {key_of(line): line for line in self._trouble()}
+        # A notice of advice lasts for its week, whatever becomes of the advice; then it is over.
+        advice = {_ADVICE + topic_of(line): line for line in self._advice()}
+        lines |= {key: line for key, line in advice.items() if key not in notices}
+        lines |= {
+            key: notice.text
+            for key, notice in notices.items()
+            if key.startswith(_ADVICE) and self._here.state.time_s < notice.since_s + _ADVISED_S
+        }
         changed = [
             *((key, True) for key, line in lines.items() if _is_new(line, notices.get(key))),
             *((key, False) for key, note in notices.items() if key not in lines and not note.over),
@@ -106,8 +137,9 @@ class Notices:
     ) -> None:
         await self._here.proposer.submit(NoteTrouble(self._here.name, begun, over, told))
 
-    async def _send_all(self, message: Message) -> bool:
-        """Send a message by all channels that have not taken it; returns whether all have."""
+    async def _send_all(self, key: str, notice: Notice) -> bool:
+        """Send a notice by all channels that have not taken it; returns whether all have."""
+        message = self._message(key, notice)
         for channel in self._here.config.channels:
             if (message.id, channel) in self._sent:
                 continue
@@ -128,11 +160,12 @@ class Notices:
         id = f"{state.pool}.{notice.index}.{sha256(key.encode()).hexdigest()[:8]}"
         return Message(
             f"{id}.over" if notice.over else id,
-            state.pool,
+            state.shown_as or state.pool,
             self._here.name,
             notice.text,
             iso(notice.since_s),
             notice.over,
+            key.startswith(_ADVICE),
         )
 
 

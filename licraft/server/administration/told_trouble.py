@@ -34,6 +34,8 @@ class OwnTrouble(msgspec.Struct, array_like=True):
     """A digest of the access tokens that it knows; empty without any."""
     certificate_ends_s: float | None = None
     """When the certificate expires by which it meets the other servers."""
+    lacks_room: bool = False
+    """Whether its disk is nearly full."""
 
 
 _decode = msgspec.msgpack.Decoder(OwnTrouble).decode
@@ -100,8 +102,6 @@ class ToldTrouble:
         """The state of another server that is up, as it tells; empty if it serves."""
         return next((told.state for name, told in self.heard() if name == server), "")
 
-    def certificate_ended(self, server: str) -> bool:
-        """Whether the certificate of a server has expired, as far as it has told."""
-        told = self._heard.get(server)
-        ends_s = told.certificate_ends_s if told is not None else None
-        return ends_s is not None and ends_s <= self._here.clock.wall()
+    def last_of(self, server: str) -> OwnTrouble:
+        """The trouble that a server has told last, also if it is down by now."""
+        return self._heard.get(server) or OwnTrouble("", [])

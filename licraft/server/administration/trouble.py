@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator
+import math
+from collections.abc import Callable, Iterable, Iterator
 
 from licraft.clock import iso
 from licraft.core.license import CodeStatus
@@ -13,6 +14,7 @@ from licraft.server.administration.notices import Notices
 from licraft.server.administration.told_trouble import OwnTrouble, ToldTrouble
 from licraft.server.clients.access_rules import AccessRules
 from licraft.server.clients.answers import license_fault
+from licraft.server.events.stream import Events
 from licraft.server.events.usage_log import UsageLog
 from licraft.server.license.expiry import some
 from licraft.server.license.license_keeper import LicenseKeeper
@@ -41,6 +43,8 @@ class Trouble:
         rules: AccessRules,
         prover: Prover,
         usage_log: UsageLog,
+        events: Events,
+        advice: Callable[[], list[str]],
     ) -> None:
         self._here = here
         self._lease = lease
@@ -51,7 +55,8 @@ class Trouble:
         self._prover = prover
         self._usage_log = usage_log
         self.told = ToldTrouble(here, self.own)
-        self.notices = Notices(here, self.lines)
+        self.advice = advice
+        self.notices = Notices(here, events, self.lines, advice)
         self._certificates: dict[str, float] = {}
         self._files: list[str] = []
         self._tokens: list[str] = []
@@ -98,7 +103,8 @@ class Trouble:
             *self._of_certificates(only_own=True),
         ]
         ends_s = self._here.status().certificate_ends_s.get(self._here.name)
-        return OwnTrouble(state, lines, self._digest_of_tokens(), ends_s)
+        tokens = self._digest_of_tokens()
+        return OwnTrouble(state, lines, tokens, ends_s, self._usage_log.lacks_room)
 
     def own_state(self) -> str:
         """The state of this server, as the rest of a sentence about it."""
@@ -147,13 +153,22 @@ class Trouble:
                 seats = (
                     "its seats may be borrowed" if server.reclaimed else "its seats are kept for it"
                 )
-                expired = self.told.certificate_ended(server.name)
-                why = "its peer certificate has expired, and " if expired else ""
-                yield f"server {server.name} is down: {why}{seats}"
+                why = "; ".join([*self._why_down(server.name), seats])
+                yield f"server {server.name} is down: {why}"
             elif server.status is ServerStatus.DRAINING:
                 yield f"server {server.name} {_DRAINED}"
             elif state := self.told.state_of(server.name):
                 yield f"server {server.name} {state}"
+
+    def _why_down(self, server: str) -> Iterator[str]:
+        """The likely reasons: by the last message of a server, and by a look at its port."""
+        last, status = self.told.last_of(server), self._here.status()
+        if last.lacks_room:
+            yield "its disk was nearly full"
+        if server in status.silent and server not in status.connected:
+            yield status.silent[server]
+        elif (last.certificate_ends_s or math.inf) <= self._here.clock.wall():
+            yield "its peer certificate has expired"
 
     def _of_configuration(self) -> Iterator[str]:
         """Addresses and times in this server's configuration that are not the pool's."""
@@ -169,7 +184,7 @@ class Trouble:
                 )
         for key, own, pools in (
             ("lease", config.lease_s, state.lease_s),
-            ("ttl", config.ttl_s, state.ttl_s),
+            ("ttl", state.ttl_s if state.ttl_index else config.ttl_s, state.ttl_s),
             ("drift", config.drift, state.drift),
         ):
             if own != pools:

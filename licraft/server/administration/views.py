@@ -135,6 +135,9 @@ class Views:
             version=__version__,
             pool_key=state.pool_key,
             clock=iso(state.time_s) if state.clock_s else "",
+            advice=self._trouble.advice(),
+            ttl=state.ttl_s,
+            shown_as=state.shown_as,
         )
 
     # -- seats -----------------------------------------------------------------------------

@@ -2,6 +2,7 @@
 
 A file is called after its number and the day on which it was begun, such as
 `usage-000012-2026-11-21.jsonl.gz`. So the files of some weeks can be found, and copied, by name.
+Files from before the server's own first event are in the folder `earlier` among them.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ MAX_BYTES = 1024 * 1024 * 1024
 RESERVE_BYTES = 256 * 1024 * 1024
 """So much of the disk is left free: the server stops when it cannot write its other files."""
 BLOCK_BYTES = 512 * 1024
+EARLIER = "earlier"
 
 _NAME = re.compile(r"usage-([0-9]{6,9})-([0-9]{4}-[0-9]{2}-[0-9]{2})\.jsonl(\.gz)?")
 _TIME = b'"time":"'
@@ -124,7 +126,13 @@ def usage_files(folder: Path) -> list[Path]:
         return []
     found = {path.name: path for path in folder.iterdir() if _NAME.fullmatch(path.name)}
     # A crash may leave a file beside the compressed one.
-    return sorted((path for name, path in found.items() if f"{name}.gz" not in found), key=_number)
+    own = sorted((path for name, path in found.items() if f"{name}.gz" not in found), key=_number)
+    return [*usage_files(folder / EARLIER), *own]
+
+
+def first_time(folder: Path) -> str:
+    """The time of the first event in a folder; empty if there is none."""
+    return _time(next(filter(None, between(folder, "", "")), b""))
 
 
 def blocks(path: Path) -> Iterator[bytes]:

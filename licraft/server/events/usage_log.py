@@ -7,8 +7,10 @@ that: if the disk is full or slow, events are missing in the log, and it says ho
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
-from collections.abc import AsyncIterator, Callable
+import re
+from collections.abc import AsyncIterator, Callable, Iterator
 from datetime import date, timedelta
 from pathlib import Path
 
@@ -30,6 +32,7 @@ PAUSE_S, SOON_S = 2.0, 0.2
 MANY = 5_000
 """So many events are written at once, before the stream forgets them."""
 _RETRY_S = 10.0
+_DAY = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}T")
 
 _decode_event = msgspec.json.Decoder(PoolEvent).decode
 
@@ -67,6 +70,8 @@ class UsageLog:
         self._writing: asyncio.Task[None] | None = None
         self._due_s = 0.0
         self._fault = ""
+        self.lacks_room = False
+        """Whether the log is not written because the disk is nearly full."""
         self._readers = asyncio.Semaphore(MAX_READERS)
         events.listeners.append(self._listen)
 
@@ -113,6 +118,21 @@ class UsageLog:
                 if batch:
                     yield batch
 
+    def writer(self, folder: Path) -> Callable[[list[bytes]], None]:
+        """A function for a thread that keeps lines of another log in a folder, as this one does."""
+        files, nameless = UsageFiles(folder, daily=self._keep_s is not None), Nameless()
+
+        def append(lines: list[bytes]) -> None:
+            # The day of an event becomes a part of a file's name.
+            events = [event for event, _ in _read(lines) if _DAY.match(event.time)]
+            if self._nameless is not None:
+                events = [nameless.without_names(event) for event in events]
+            lines = [msgspec.json.encode(event) for event in events]
+            if lines:
+                files.append(lines)
+
+        return append
+
     async def _write(self) -> None:
         events = self._events
         if events.first > self._number + 1:
@@ -131,9 +151,10 @@ class UsageLog:
                 await asyncio.to_thread(self._append, news)
         except OSError as fault:
             self._due_s = asyncio.get_running_loop().time() + _RETRY_S
+            self.lacks_room = fault.errno == errno.ENOSPC
             self._note(f"the usage log cannot be written: {fault.strerror}")
         else:
-            self._number = number
+            self._number, self.lacks_room = number, False
             self._note("")
         finally:
             self._writing = None
@@ -159,11 +180,7 @@ class UsageLog:
         except OSError as fault:
             self._note(f"the usage log cannot be read: {fault.strerror}")
             return
-        for line in lines:
-            try:
-                event = _decode_event(line)
-            except msgspec.MsgspecError:
-                continue  # It was damaged on the disk.
+        for event, line in _read(lines):
             if event.client is not None and not is_name(event.client.id):
                 # An older release wrote the event, with the id that the client had sent.
                 event = msgspec.structs.replace(event, client=shown_info(event.client))
@@ -178,3 +195,12 @@ class UsageLog:
         elif self._fault and not fault:
             log.info("%s: the usage log is written again", self._folder)
         self._fault = fault
+
+
+def _read(lines: list[bytes]) -> Iterator[tuple[PoolEvent, bytes]]:
+    """Each line with its event, but for lines that were damaged on the disk."""
+    for line in lines:
+        try:
+            yield _decode_event(line), line
+        except msgspec.MsgspecError:
+            continue

@@ -201,7 +201,7 @@ class ServerLease:
 
     def recover(self) -> None:
         """Grant nothing until no client can rely on a forgotten checkout."""
-        self._recovering_until_s = recovery_end(self._now(), self.state.ttl_s, self.state.drift)
+        self._recovering_until_s = recovery_end(self._now(), self.state.relied_s, self.state.drift)
 
     def went_down(self) -> None:
         """End the lease: the pool has designated this server as down. It comes up again."""

@@ -414,7 +414,7 @@ class Grants:
 
     def expire(self) -> bool:
         """End checkouts that were not renewed in time; returns whether more are due at once."""
-        lasts_s = expiry(0.0, self.state.ttl_s, self.state.drift)
+        lasts_s = expiry(0.0, self.state.relied_s, self.state.drift)
         freed: dict[str, FeatureQueue] = {}
         now = self._clock.now()
         for checkout in self.record.expire(now, lasts_s):

@@ -316,6 +316,8 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.often,
     ),
     site.RestorePool: lambda s: site.RestorePool(s.saved),
+    site.SetPool: lambda s: site.SetPool(s.one_of(None, 1.0, 20.0, 600.0), s.one_of(None, s.new)),
+    site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
     site.NoteTrouble: lambda s: site.NoteTrouble(
         s.server.name,
         ((s.one_of("a", "b"), f"trouble {s.new}"),) if s.often else (),

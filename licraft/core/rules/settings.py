@@ -1,0 +1,37 @@
+"""Changes the settings of a whole pool: its `ttl`, and the name that people see."""
+
+from __future__ import annotations
+
+from licraft.core.events import Event
+from licraft.core.leases import LEASES_PER_TTL
+from licraft.core.outcomes import DONE, NO_EFFECT, Code, Outcome, refused
+from licraft.core.rules.registry import applies
+from licraft.core.site_commands import ForgetTtl, SetPool
+from licraft.core.state import PoolState
+
+_MAX_TTL_S = 366 * 86400.0
+
+
+@applies(SetPool)
+def set_pool(state: PoolState, command: SetPool, events: list[Event]) -> Outcome:
+    """Change settings. A longer `ttl` of before counts on for all waits, until `ForgetTtl`."""
+    ttl_s = command.ttl_s
+    if not state.formed:
+        return NO_EFFECT
+    if ttl_s is not None:
+        if not LEASES_PER_TTL * state.lease_s <= ttl_s <= _MAX_TTL_S:
+            return refused(Code.INVALID_REQUEST)
+        state.former_ttl_s = state.relied_s if state.relied_s > ttl_s else 0.0
+        state.ttl_s, state.ttl_index = ttl_s, state.index
+    if command.shown_as is not None:
+        state.shown_as = command.shown_as
+    return DONE
+
+
+@applies(ForgetTtl)
+def forget_ttl(state: PoolState, command: ForgetTtl, events: list[Event]) -> Outcome:
+    """Let waits follow the present `ttl`, unless that was changed again meanwhile."""
+    if command.index != state.ttl_index or not state.former_ttl_s:
+        return NO_EFFECT
+    state.former_ttl_s = 0.0
+    return DONE

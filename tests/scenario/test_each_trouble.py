@@ -1,0 +1,206 @@
+"""Each trouble of `docs/trouble.rst` reaches a mailbox, a webhook and a command, once.
+
+The leader is killed while the trouble lasts, and comes back when people know of it.
+"""
+
+import json
+import re
+from dataclasses import replace
+from datetime import date
+from pathlib import Path
+
+import pytest
+
+from licraft.machine.notifying import Mail, Program, Webhook
+from licraft.server.events import usage_files
+from licraft.server.log.requester import REQUESTER, Requester
+from licraft.testing import InProcessPool
+from licraft.wire import CheckoutRequest, ServerRequest
+
+pytest_plugins = ["support.recipients"]
+
+PAGE = Path(__file__).parents[2] / "docs/trouble.rst"
+DAY_S = 86_400
+ODD = "epsilon"
+CAUSES = {}
+UNTOLD = (
+    "no leader: seats cannot move between servers until one is elected",
+    "hears no majority of the pool",
+    "is refused by the others",
+    "was removed from the pool and can be stopped",
+    "does not answer here",
+    "people are not told of trouble",
+)
+"""No leader knows of these, or it cannot tell them: `licraft check` does."""
+
+
+def causes(message, **settings):
+    """Register a function that brings the trouble with this message about."""
+
+    def register(cause):
+        CAUSES[message] = cause, settings
+
+    return register
+
+
+async def reconfigure(pool, **changes):
+    server = pool.server(ODD)
+    object.__setattr__(server._here, "config", replace(server.config, **changes))
+
+
+@causes("its seats are kept for it")
+async def down(pool, _):
+    pool.crash(ODD)
+
+
+@causes("grants nothing for another ... s: its record was lost")
+async def power_cut(pool, _):
+    pool.crash(ODD)
+    pool.start(ODD, reboot=True)
+
+
+@causes("is being drained")
+async def drained(pool, _):
+    await pool.server(ODD).drain(ODD, on=True)
+
+
+@causes("joining the pool: it counts once the leader has sent it the log", raft=True)
+async def joining(pool, _):
+    await pool.server(ODD).add_server(ServerRequest("zeta", "http://zeta:1", "zeta:2"))
+
+
+@causes("no license is installed", licensed=False)
+async def unlicensed(pool, _):
+    pass
+
+
+@causes("is configured with ..., the pool was formed with")
+async def other_lease(pool, _):
+    await reconfigure(pool, drift=0.02)
+
+
+@causes("is configured with the URL ..., and the pool tells programs")
+async def other_url(pool, _):
+    members = [replace(m, api="http://elsewhere:1") for m in pool.server(ODD).config.members]
+    await reconfigure(pool, members=tuple(members))
+
+
+@causes("the pool's clock says ..., ... ahead of")
+async def slow_clock(pool, _):
+    pool.clocks[ODD].set_wall(pool.clocks[ODD].wall() - 9 * DAY_S)
+
+
+@causes("the pool's clock says ..., ... behind")
+async def fast_clock(pool, _):
+    pool.clocks[ODD].set_wall(pool.clocks[ODD].wall() + 9 * DAY_S)
+
+
+@causes("expires on ..., at the end of the day (UTC)")
+async def ending(pool, _):
+    await pool.install({"cad": 9}, expires=date(2026, 11, 30))
+
+
+@causes("falling as seats come back")
+async def smaller(pool, _):
+    await pool.checkout(ODD, CheckoutRequest("cad", 9, wait=5.0))
+    await pool.install({"cad": 2})
+
+
+@causes("this pool goes on from its state of", licensed=False)
+async def restored(pool, _):
+    await pool.server(ODD).restore(await pool.server(ODD).saved())
+
+
+@causes("was given another license file than the pool's number")
+async def other_file(pool, _):
+    pool.given_license(ODD).write_text(pool.license_text({"cad": 5}, sequence=1))
+    pool.server(ODD).keeper.reread()
+
+
+@causes("license file ... was not installed")
+async def faulty_file(pool, _):
+    pool.given_license(ODD).write_text("sequence: [")
+    pool.server(ODD).keeper.reread()
+
+
+@causes("have different access tokens")
+async def other_tokens(pool, _):
+    pool.server(ODD).note_tokens(["new"])
+
+
+@causes("the usage log cannot be written")
+async def little_room(pool, patch):
+    patch.setattr(usage_files, "RESERVE_BYTES", 2**62)
+    await pool.checkout(ODD, CheckoutRequest("cad"))
+
+
+@causes("vendor_keys do not verify the license codes", strangers=[ODD])
+async def without_key(pool, _):
+    pass
+
+
+@causes("... expires on ...: give it a new one")
+async def old_certificate(pool, _):
+    pool.server(ODD).note_certificate("its certificate", pool.clocks[ODD].wall() + 9 * DAY_S)
+
+
+@causes("the license copy cannot be written")
+async def no_copy(pool, _):
+    copy = pool.data_dir(ODD) / "license.yaml"
+    copy.unlink()
+    copy.mkdir()
+    await pool.install({"cad": 10})
+
+
+@causes("damaged near its end")
+async def altered_audit(pool, _):
+    REQUESTER.set(Requester("ann", "10.0.0.9"))
+    await pool.server(ODD).lead("alpha")
+    await pool.advance(1.0)
+    await pool.stop(ODD)
+    log = pool.data_dir(ODD) / "audit.log"
+    log.write_text(log.read_text() + "damaged\n")
+    pool.start(ODD)
+
+
+def test_each_trouble_of_the_page_has_a_cause_here():
+    section = PAGE.read_text().split("marks with ``!``\n")[1].split("\nAdvice, marked")[0]
+    entries = [line for line in section.splitlines() if line.startswith("``")]
+    assert len(entries) > len(UNTOLD)
+    for entry in entries:
+        assert any(f"``{message}``" in entry for message in (*CAUSES, *UNTOLD))
+
+
+@pytest.mark.parametrize("message", CAUSES)
+async def test_people_are_told_once_though_the_leader_dies(
+    message, box, hook, tmp_path, monkeypatch
+):
+    cause, settings = CAUSES[message]
+    settings, program, told = dict(settings), tmp_path / "tell", tmp_path / "told"
+    program.write_text(f"#!/bin/sh\ncat >> {told}\n")
+    program.chmod(0o755)
+    told.touch()
+    mail = Mail(("ann@example.com",), "licraft@example.com", "127.0.0.1", box.port, "none")
+    channels = mail, Webhook(hook.url), Program(program)
+    about = re.compile(".*".join(map(re.escape, message.split("..."))))
+    licensed = settings.pop("licensed", True)
+    slow = {"ttl_s": 300.0, "tick_s": 0.2, "notify_after_s": 15.0}
+    async with InProcessPool(5, channels=channels, **slow, **settings) as pool:
+        if licensed:
+            await pool.install({"cad": 9})
+        await pool.advance(3.0)
+        await cause(pool, monkeypatch)
+        await pool.advance(12.0)
+        pool.crash("alpha")
+        await pool.until(lambda: bool(about.search(told.read_text())), message)
+        pool.start("alpha")
+        await pool.until(lambda: pool.server("alpha").pool().leader == "alpha")
+        await pool.advance(25.0)
+    mails = [mail.get_content().splitlines()[0] for _, mail in box.mails]
+    posts = [json.loads(body) for _, body in hook.got]
+    posted = [("over: " * (p["type"] == "trouble.over")) + p["data"]["text"] for p in posts]
+    for lines in (mails, posted, told.read_text().splitlines()):
+        found = [line for line in lines if about.search(line) and "alpha" not in line]
+        assert found
+        assert len(set(found)) == len(found)
+        assert not any(line.startswith("over: ") for line in found)

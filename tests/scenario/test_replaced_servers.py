@@ -1,0 +1,58 @@
+"""The usage log outlives the replacement of every server."""
+
+import json
+
+from licraft.pool_bodies import SavedUsage
+from licraft.server.events.usage_files import between
+from licraft.testing import InProcessPool
+from licraft.wire import CheckoutRequest, ClientInfo, ServerRequest
+
+
+def grants(pool, name):
+    lines = b"".join(between(pool.data_dir(name) / "usage", "", "")).splitlines()
+    return [event["id"] for event in map(json.loads, lines) if event["kind"] == "granted"]
+
+
+async def use(pool, at, times):
+    for number in range(times):
+        who = ClientInfo(user="ann", host="h" * 120, app="a" * 120, pid=number)
+        _, seat = await pool.checkout(at, CheckoutRequest("cad", wait=5.0, client=who))
+        await pool.checkin(at, seat.token)
+        await pool.advance(0.002)
+    await pool.advance(10.0)
+
+
+async def test_the_last_new_server_knows_each_grant_since_the_first_day_once():
+    async with InProcessPool(3, raft=True, ttl_s=12.0) as pool:
+        await pool.install({"cad": 6})
+        await use(pool, "alpha", 600)  # It takes several parts.
+        known = grants(pool, "beta")
+        for old in ("alpha", "beta", "gamma"):
+            new, at = f"{old}2", pool.names[-1]
+            await pool.server(at).add_server(ServerRequest(new, f"http://{new}:1", f"{new}:2"))
+            pool.join(new)
+            pool.clocks[new].set_wall(pool.clocks[at].wall())
+            await pool.until(pool.serving)
+            await pool.server(new).remove_server(old)
+            await pool.until(lambda old=old, new=new: old not in pool.server(new).state.servers)
+            pool.forget(old)
+            await use(pool, new, 1)
+        found = grants(pool, "gamma2")
+        assert found[:600] == known
+        assert len(found) == len(set(found)) == 603
+
+
+async def test_a_saved_log_is_taken_whole_and_only_by_a_restored_pool():
+    event = {"id": "old", "time": "2026-01-05T10:00:00Z", "kind": "granted", "server": "alpha"}
+    lines = "\n".join([json.dumps(event), "damaged", json.dumps(event | {"time": "../../x"})])
+    async with InProcessPool(1) as pool:
+        await pool.advance(3.0)
+        server = pool.server("alpha")
+        assert (await server.restore_usage(SavedUsage(0, lines))).status == 409
+        await server.restore(await server.saved())
+        for _ in range(2):
+            assert await server.restore_usage(SavedUsage(0, lines)) is None
+            assert (await server.restore_usage(SavedUsage(2, ""))).status == 409
+            for part, text in enumerate([lines, ""]):
+                assert await server.restore_usage(SavedUsage(part, text)) is None
+            assert grants(pool, "alpha") == ["old"]

@@ -1,0 +1,45 @@
+"""Which days of a feature are worth an administrator's attention."""
+
+import pytest
+
+from licraft.monitoring.history import FeatureHistory
+from licraft.monitoring.troubles import topic_of
+from licraft.server.administration.advice import Advice
+
+QUIET = (3, 10, 0, 0)
+
+
+def topics(steps, licensed=None, offline=0):
+    """Each step of ten minutes has the seats in use, in service, waited for, and the denials."""
+    advice = Advice(600)
+    advice.add("cad", FeatureHistory(*map(list, zip(*steps, strict=True))), licensed, offline)
+    return [topic_of(line) for line in advice.lines()]
+
+
+@pytest.mark.parametrize(
+    ("steps", "expected"),
+    [
+        ([(10, 10, 0, 0)] * 144, []),
+        ([(10, 10, 1, 0)] * 11 + [QUIET] * 9, []),
+        ([(10, 10, 1, 0), QUIET, (10, 10, 0, 1)] * 6, ["full for long"]),
+        ([(3, 10, 0, 2)] * 144, []),
+        ([(0, 0, 0, 1)] * 144, []),
+        ([QUIET] * 6 + [(3, 10, 0, 4)] * 6, ["denials rise"]),
+        ([QUIET] * 6 + [(3, 10, 0, 3)] * 6, []),
+        ([(3, 10, 0, 9)] + [QUIET] * 99 + [(3, 10, 0, 4)] * 6, []),
+        ([(3, 10, 0, 50)] * 6, []),
+    ],
+)
+def test_only_a_lasting_lack_or_a_sharp_rise_is_told(steps, expected):
+    assert topics(steps) == expected
+
+
+def test_an_overdraft_is_told_when_it_is_used():
+    assert topics([(10, 12, 0, 0)], licensed=10) == []
+    assert topics([(11, 12, 0, 0), QUIET], licensed=10) == ["overdraft in use"]
+
+
+def test_offline_seats_are_told_when_they_are_many_and_others_lack_them():
+    assert topics([(10, 10, 0, 0)], offline=9) == []
+    assert topics([(10, 10, 0, 1)], offline=4) == []
+    assert topics([(10, 10, 0, 1)], offline=5) == ["offline while others lack seats"]
