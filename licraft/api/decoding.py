@@ -48,8 +48,9 @@ _AS_IN_FILES: dict[str, Callable[[object], object]] = {
 
 _THERE = tuple(f"`$.{name}`" for name in _AS_IN_FILES)
 
-_OPENS: Final = ord("{")
-_CLOSES: Final = ord("}")
+_COLON: Final = 0x3A
+_OPENS: Final = 0x7B
+_CLOSES: Final = 0x7D
 
 
 class BodyDecoder(Generic[T]):
@@ -95,24 +96,21 @@ def _repeated_name(body: bytes) -> str | None:
         return _repeated_name_with_escapes(body)
     names: set[bytes] = set()
     outer = [names]
-    text = b""
-    for place, part in enumerate(body.split(b'"')):
-        if place & 1:
-            text = part
-            continue
-        if part == b",":
-            continue  # Most that stands between two texts is this or a colon.
-        if part.lstrip().startswith(b":"):
-            if text in names:
-                return text.decode("utf-8", "replace")
-            names.add(text)
-        if part != b":":
-            for byte in part:
-                if byte == _OPENS:
-                    outer.append(names)
-                    names = set()
-                elif byte == _CLOSES:
-                    names = outer.pop()
+    parts = body.split(b'"')
+    for place in range(2, len(parts), 2):  # These parts follow a text.
+        part = parts[place]
+        for at in range(len(part)):
+            byte = part[at]
+            if byte == _COLON:
+                name, known = parts[place - 1], len(names)
+                names.add(name)
+                if len(names) == known:
+                    return name.decode("utf-8", "replace")
+            elif byte == _OPENS:
+                outer.append(names)
+                names = set()
+            elif byte == _CLOSES:
+                names = outer.pop()
     return None
 
 

@@ -13,12 +13,12 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import httptools
 
 from licraft.api.app import App, Asked
-from licraft.api.encoding import http_head, problem_reply, status_line
+from licraft.api.encoding import http_head, problem_reply
 from licraft.api.endpoint import Endpoint, Later
 from licraft.api.proxies import client_address
 from licraft.api.replies import JSON, Reply
@@ -29,11 +29,11 @@ from licraft.wire import Problem
 
 log = logging.getLogger(__name__)
 
-_END_OF_HEAD = b"\r\n\r\n"
+_END_OF_HEAD: Final = b"\r\n\r\n"
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 _MAX_HEADS = 4096
-_MAX_UNSENT = 256
-_MAX_TAKEN = 256
+_MAX_UNSENT: Final = 256
+_MAX_TAKEN: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +91,7 @@ class SharedState:
         self.heads: dict[bytes, Head] = {}
         self._date = b""
         self._answer_heads: dict[int, bytes] = {}
+        """The heads of this second's answers in JSON, by their length and status."""
 
     def learn(self, data: bytes, head: Head) -> None:
         """Remember the meaning of a head; there are about as many heads as clients."""
@@ -142,16 +143,12 @@ class SharedState:
         """The whole HTTP message of an answer that leaves the connection open."""
         if answer.media is not JSON or answer.extra:
             return self.head(answer) + answer.body
-        head = self._answer_heads.get(answer.status)
+        body = answer.body
+        kind = 1000 * len(body) + answer.status
+        head = self._answer_heads.get(kind)
         if head is None:
-            head = b"%bdate: %b\r\ncontent-type: %b\r\ncontent-length: " % (
-                status_line(answer.status),
-                self._date,
-                JSON,
-            )
-            self._answer_heads[answer.status] = head
-        length = str(len(answer.body)).encode("ascii")
-        return head + length + _END_OF_HEAD + answer.body  # quicker than with %
+            head = self._answer_heads[kind] = self.head(answer)
+        return head + body
 
     def head(self, answer: Reply, *, last: bool = False) -> bytes:
         """The head of an answer; `last` says that the connection ends with it."""

@@ -5,7 +5,7 @@ What is granted or denied is decided elsewhere.
 
 from __future__ import annotations
 
-from typing import cast
+from typing import Final, cast
 
 import msgspec
 
@@ -28,6 +28,9 @@ from licraft.wire import (
     ServerEntry,
     ServerList,
 )
+
+_VALID: Final = CodeStatus.VALID
+"""A look-up in an enum is slow, and each checkout would make this one."""
 
 
 class Answers:
@@ -188,7 +191,7 @@ class Answers:
         feature, newest = seats.feature, seats.version
         if shared and len(seats.versions) > 1:
             newest, _ = self._keeper.terms_of(shared, feature)
-        if seats.status is not CodeStatus.VALID:
+        if seats.status is not _VALID:
             detail = f"{feature}: {license_fault(seats)}"
         elif (covered := covers(newest, version)) is None:
             detail = (
