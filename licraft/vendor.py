@@ -21,8 +21,8 @@ which is greater in each new file for a pool:
 
 >>> text = write_license_file("acme", 1, [read_code(code, [key.public]) for code in (cad, sim)])
 
-Codes and files that customers send back are read and checked like this. A LicenseError says in one
-line what is wrong:
+Codes and files that customers send back are read and checked like this. A LicenseError names the
+fault in one line:
 
 >>> from licraft.vendor import LicenseError, load_public_key, read_license_file
 >>> public = load_public_key(Path("keys/vendor.pub"))
@@ -38,6 +38,15 @@ line 2: `sequence` is 'one'
 `sign_payload` makes a code of a JSON object. Both refuse an option that no server can read. They
 make codes for days that have passed, or with an option that is probably mistyped, with a
 `LicenseWarning`.
+
+A `Register` keeps each sale in a file that spreadsheets open, and makes renewals and upgrades:
+
+>>> from licraft.vendor import Register
+>>> register = Register("sales.csv")
+>>> sale = register.sell(key, "Acme", id="order-9", feature="cad", count=5, expires="2099-12-31")
+>>> renewal = register.renew(key, "order-9", expires="365d")
+>>> renewal.customer, str(renewal.code.starts), renewal.code.replaces
+('Acme', '2100-01-01', ('order-9',))
 """
 
 import sys
@@ -51,7 +60,7 @@ from licraft.core.license import LicenseCode, LicenseFile
 from licraft.errors import LicenseError
 from licraft.licensing import codes, keys, license_file, mending, paste, wording
 from licraft.licensing.codes import read_code
-from licraft.licensing.doubts import doubts
+from licraft.licensing.doubts import LicenseWarning, doubts
 from licraft.licensing.keys import (
     VendorPrivateKey,
     VendorPublicKey,
@@ -64,12 +73,16 @@ from licraft.licensing.license_file import (
     read_license_file,
     write_license_file,
 )
+from licraft.licensing.register import Register
+from licraft.licensing.sales import Sale
 
 __all__ = [
     "LicenseCode",
     "LicenseError",
     "LicenseFile",
     "LicenseWarning",
+    "Register",
+    "Sale",
     "VendorPrivateKey",
     "VendorPublicKey",
     "load_private_key",
@@ -84,10 +97,6 @@ __all__ = [
 ]
 
 Terms = ParamSpec("Terms")
-
-
-class LicenseWarning(UserWarning):
-    """A license code was made with a likely mistake."""
 
 
 def _with_warnings(make: Callable[Terms, str]) -> Callable[Terms, str]:

@@ -22,6 +22,7 @@ from licraft.cli.common.output import Columns, print_json, print_table, say
 from licraft.cli.common.types import Count
 from licraft.cli.common.vendors import codes_of, passphrase_option, private_key, wrong_usage
 from licraft.cli.vendor_codes import code, sign
+from licraft.cli.vendor_sales import list_sales, record, renew, upgrade
 from licraft.core.distribution import format_distribution
 from licraft.core.license import REPLACES, LicenseCode, LicenseFile
 from licraft.errors import LicenseError
@@ -48,7 +49,7 @@ from licraft.licensing.wording import first_of
 from licraft.values import A_NAME, NAME
 
 _FILE_KEY = re.compile(r"(?im)^\W*codes\W*:")
-"""What a license file has, and a mail with license codes has not."""
+"""The key that tells a license file from a mail with license codes."""
 
 
 @click.group()
@@ -107,8 +108,8 @@ def keygen(directory: Path, ask: bool, passphrase_file: Path | None, as_json: bo
 # -- codes --------------------------------------------------------------------------------
 
 
-vendor.add_command(code)
-vendor.add_command(sign)
+for _command in (code, sign, renew, upgrade, list_sales, record):
+    vendor.add_command(_command)
 
 
 # -- license files ------------------------------------------------------------------------
@@ -184,7 +185,7 @@ def inspect(
     passphrase_file: Path | None,
     as_json: bool,
 ) -> None:
-    """Show what license codes or a license file contain.
+    """Show the content of license codes or a license file.
 
     Codes may be as mail has left them, with line breaks, quoting marks and dashes. With --pub
     or --key their signatures are checked, and if one character was changed it is named. Exit
@@ -312,7 +313,7 @@ def _fields(code: LicenseCode, signature: str) -> dict[str, Any]:
 
 
 def _options_text(code: LicenseCode) -> str | None:
-    """The options of a code; what it replaces has a column of its own."""
+    """The options of a code; the ids that it replaces have a column of their own."""
     pairs = (f"{name}={value}" for name, value in code.options if name != REPLACES)
     return ", ".join(pairs) or None
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, date, datetime
 from os.path import isfile
 from pathlib import Path
@@ -15,7 +15,7 @@ import click
 from licraft.cli.common.failures import NotPossible
 from licraft.cli.common.files import read_text, shown
 from licraft.cli.common.options import as_json_option
-from licraft.cli.common.output import listed, say, seats
+from licraft.cli.common.output import say
 from licraft.cli.common.types import Count, Day
 from licraft.cli.common.vendors import (
     codes_of,
@@ -24,9 +24,10 @@ from licraft.cli.common.vendors import (
     private_key,
     wrong_usage,
 )
+from licraft.cli.vendor_register import effect, register_option, selling, tell_sale
 from licraft.core.license import LicenseCode
 from licraft.errors import LicenseError
-from licraft.licensing.codes import make_code, read_code, sign_payload
+from licraft.licensing.codes import make_code, read_code, read_order, sign_payload
 from licraft.licensing.doubts import doubts
 from licraft.licensing.renewals import first_day, make_renewal, renewed
 from licraft.licensing.wording import first_of
@@ -114,6 +115,12 @@ def _pool_key(context: click.Context, parameter: click.Parameter, value: str | N
 )
 @click.option("--vendor", "vendor_name", help="The vendor's name; default: the key's fingerprint.")
 @click.option("--id", "code_id", help="The id of the code; default: 16 random characters.")
+@register_option()
+@click.option(
+    "--customer",
+    metavar="NAME",
+    help="The customer, for the register; default: that of the code that this one replaces.",
+)
 @passphrase_option
 @as_json_option
 def code(
@@ -130,6 +137,8 @@ def code(
     renews: str | None,
     vendor_name: str | None,
     code_id: str | None,
+    register: Path | None,
+    customer: str | None,
     passphrase_file: Path | None,
     as_json: bool,
 ) -> None:
@@ -137,7 +146,7 @@ def code(
 
     Its seats add up with those of all other codes of the feature. A renewal names the code that
     it follows, an upgrade those whose place it takes. An order that is made again with the same
-    --id is the same code, and adds nothing.
+    --id is the same code, and adds nothing. With a register the code is entered there.
 
     \b
     licraft vendor code --key vendor.key --feature cad --count 100 --expires 2027-12-31
@@ -148,24 +157,37 @@ def code(
     for name, value in (("--feature", feature), ("--count", count)):
         if value is None and renews is None:
             raise click.UsageError(f"Missing option '{name}'.")
+    if customer is not None and register is None:
+        raise click.UsageError("--customer is for a register: give --register FILE")
     key, today = private_key(key_path, passphrase_file), datetime.now(UTC).date()
+    terms: dict[str, Any] = {
+        **{"feature": feature, "count": count, "vendor": vendor_name, "id": code_id},
+        **{"version": version, "starts": starts, "expires": expires},
+        **{"pool": pool, "options": options, "pool_key": pool_key, "replaces": replaces},
+    }
     with wrong_usage():
         old = None if renews is None else renewed(_one_code(renews), key)
-        begins = starts or (first_day(old) if old else None)
-        terms: dict[str, Any] = {
-            **{"feature": feature, "count": count, "vendor": vendor_name, "id": code_id},
-            **{"version": version, "starts": starts, "expires": _last_day(expires, begins, today)},
-            **{"pool": pool, "options": options, "pool_key": pool_key, "replaces": replaces},
-        }
+    last = _last_day(expires, starts or (first_day(old) if old else None), today)
+    if register is not None:
+        with selling(register) as sales:
+            sale = sales.sell(key, {**terms, "customer": customer, "renews": old and old.code})
+        _print_code(sale.code, as_json)
+        tell_sale(sales, sale, as_json)
+        return
+    terms["expires"] = last
+    with wrong_usage():
         text = make_renewal(key, old, **terms) if old else make_code(key, **terms)
         made = read_code(text, [key.public])
-    if as_json:
-        click.echo(json.dumps({"code": text, "id": made.id}))
-    else:
-        click.echo(text)
-        say(_effect(made))
+    _print_code(made, as_json)
+    if not as_json:
+        renewal = "" if made.starts or made.replaces else " (to renew one, name it: --renews CODE)"
+        say(effect(made) + renewal)
     for line in doubts(made, today):
         say(line)
+
+
+def _print_code(code: LicenseCode, as_json: bool) -> None:
+    click.echo(json.dumps({"code": code.code, "id": code.id}) if as_json else code.code)
 
 
 def _last_day(text: str | None, first: date | None, today: date) -> date | None:
@@ -184,24 +206,15 @@ def _one_code(part: str) -> str:
     return codes[0]
 
 
-def _effect(code: LicenseCode) -> str:
-    """Describe the seats that a code adds to those of a customer."""
-    what = f"{seats(code.count, code.feature)}"
-    what += f" for version {code.version} and older ones" if code.version else " for every version"
-    what += f" from {code.starts} on" if code.starts else ""
-    what += f", and {code.overdraft} more as overdraft" if code.overdraft else ""
-    if code.replaces:
-        return f"{what}, in place of those of {listed(code.replaces)}"
-    renewal = "" if code.starts else " (to renew one, name it: --renews CODE)"
-    return f"{what}, beside those of other codes{renewal}"
-
-
 @click.command()
 @click.argument("file", metavar="[FILE]", default="-")
 @key_option
+@register_option()
 @passphrase_option
 @as_json_option
-def sign(file: str, key_path: Path, passphrase_file: Path | None, as_json: bool) -> None:
+def sign(
+    file: str, key_path: Path, register: Path | None, passphrase_file: Path | None, as_json: bool
+) -> None:
     """Make a license code of each JSON object.
 
     FILE (default: standard input) comes from your shop or order system. It has one JSON object
@@ -209,7 +222,8 @@ def sign(file: str, key_path: Path, passphrase_file: Path | None, as_json: bool)
     `feature` and `count` are required, but where `renews` has the code that the new one follows.
     `version`, `starts`, `expires`, `pool`, `pool_key`, `options`, `replaces` (a list), `vendor`
     and `id` are as in `licraft vendor code`. If one object is faulty, no code is made. Give each
-    order its `id`: if it is made again, it is the same code, and adds nothing.
+    order its `id`: if it is made again, it is the same code, and adds nothing. With a register
+    each order has its `customer`, and `renews` may be an id.
 
     \b
     echo '{"feature": "cad", "count": 5, "expires": "2027-12-31"}' |
@@ -226,11 +240,32 @@ def sign(file: str, key_path: Path, passphrase_file: Path | None, as_json: bool)
             ' {"feature": "cad", "count": 5, "id": "order-4711"}'
         )
     key = private_key(key_path, passphrase_file)
+    if register is None:
+        made = _sign_all(file, payloads, lambda payload: sign_payload(key, payload))
+    else:
+        with selling(register) as sales:
+            made = _sign_all(
+                file,
+                payloads,
+                lambda payload: sales.sell(key, read_order(payload, with_customer=True)).code.code,
+            )
+    _warn(() if register else payloads, dict(made.values()))
+    if as_json:
+        rows = [{"line": n, "id": id, "code": text} for id, (n, text) in made.items()]
+        click.echo(json.dumps({"codes": rows}))
+        return
+    click.echo("\n".join(text for _, text in made.values()))
+
+
+def _sign_all(
+    file: str, payloads: Sequence[tuple[int, str]], make: Callable[[str], str]
+) -> dict[str, tuple[int, str]]:
+    """The line and the code of each order, by the code's id; NotPossible if one is faulty."""
     made: dict[str, tuple[int, str]] = {}
     faults = []
     for number, payload in payloads:
         try:
-            text = sign_payload(key, payload)
+            text = make(payload)
         except LicenseError as fault:
             faults.append(f"line {number}: {fault}")
             continue
@@ -244,12 +279,7 @@ def sign(file: str, key_path: Path, passphrase_file: Path | None, as_json: bool)
         raise NotPossible(
             f"{shown(file)}: {len(faults)} of {len(payloads)} lines are faulty, so no code was made"
         )
-    _warn(payloads, dict(made.values()))
-    if as_json:
-        rows = [{"line": n, "id": id, "code": text} for id, (n, text) in made.items()]
-        click.echo(json.dumps({"codes": rows}))
-        return
-    click.echo("\n".join(text for _, text in made.values()))
+    return made
 
 
 def _warn(payloads: Sequence[tuple[int, str]], made: Mapping[int, str]) -> None:

@@ -3,8 +3,8 @@
     LIC1.<base64url payload>.<base64url signature>
 
 The payload is compact JSON with sorted keys. The signature is Ed25519 over the text before the last
-dot. A malformed code is a LicenseError that says what is wrong and where; a well-formed one says by
-`trusted` whether a trusted vendor signed it. Dates and pools are judged in `core.license`.
+dot. A malformed code is a LicenseError that names the fault and its place; a well-formed one says
+by `trusted` whether a trusted vendor signed it. Dates and pools are judged in `core.license`.
 """
 
 from __future__ import annotations
@@ -81,6 +81,12 @@ class _Order(Struct, forbid_unknown_fields=True):
     options: Options | None = None
     pool_key: str | None = None  # `make_code` checks it, with a message for people.
     replaces: list[RequestId] | None = None
+
+
+class _CustomersOrder(_Order):
+    """An order for a register of sales."""
+
+    customer: str | None = None
 
 
 def make_code(
@@ -166,40 +172,47 @@ def sign_payload(key: VendorPrivateKey, payload: str | bytes) -> str:
     whole days from `starts` or from tomorrow. With `renews`, an old code, the new one follows it
     and has its terms where none are given. Raises LicenseError.
     """
-    from licraft.licensing.renewals import first_day, make_renewal, renewed
+    return sign_order(key, read_order(payload), datetime.now(UTC).date())
 
+
+def read_order(payload: str | bytes, *, with_customer: bool = False) -> dict[str, Any]:
+    """Read the fields of an order from a JSON object; raises LicenseError."""
+    form = _CustomersOrder if with_customer else _Order
     body = payload.encode("utf-8", "surrogatepass") if isinstance(payload, str) else payload
     try:
-        order = msgspec.json.decode(body, type=_Order)
+        order = msgspec.json.decode(body, type=form)
     except msgspec.ValidationError as fault:
-        raise LicenseError(f"the payload is wrong: {_wrong_field(str(fault))}") from None
+        raise LicenseError(f"the payload is wrong: {_wrong_field(str(fault), form)}") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as fault:
         raise LicenseError(f"the payload is not JSON: {_wrong_place(body, str(fault))}") from None
     _refuse_repeated_names(body)
-    fields = msgspec.structs.asdict(order)
-    old = renewed(text, key) if (text := fields.pop("renews")) is not None else None
+    return msgspec.structs.asdict(order)
+
+
+def sign_order(key: VendorPrivateKey, order: Mapping[str, Any], today: date) -> str:
+    """Make the license code of an order's fields, as `sign_payload` does on this day."""
+    from licraft.licensing.renewals import first_day, make_renewal, renewed
+
+    fields: dict[str, Any] = {"starts": None, "expires": None, **order}
+    old = renewed(text, key) if (text := fields.pop("renews", None)) is not None else None
     for name in ("feature", "count"):
-        if fields[name] is None and old is None:
+        if fields.get(name) is None and old is None:
             raise LicenseError(f"the payload is wrong: Object missing required field `{name}`")
     for name in ("starts", "expires"):
         value = fields[name]
-        if value is not None:
+        if value is not None and not isinstance(value, date):
             begins = fields["starts"] or (first_day(old) if old else None)
             try:
-                fields[name] = (
-                    day(value)
-                    if name == "starts"
-                    else last_day(value, begins, datetime.now(UTC).date())
-                )
+                fields[name] = day(value) if name == "starts" else last_day(value, begins, today)
             except ValueError as fault:
                 raise LicenseError(f"`{name}` is {shown(value)}; expected {fault}") from None
     return make_renewal(key, old, **fields) if old else make_code(key, **fields)
 
 
-def _wrong_field(said: str) -> str:
-    """What msgspec said of an order, with what to write instead where that is clear."""
+def _wrong_field(said: str, form: type[_Order]) -> str:
+    """The message of msgspec about an order, with a correction where one is clear."""
     unknown = re.search("unknown field `(.*)`", said)
-    known = get_close_matches(unknown[1], _Order.__struct_fields__, 1) if unknown else []
+    known = get_close_matches(unknown[1], form.__struct_fields__, 1) if unknown else []
     if known:
         return f"{one_line(said)}: did you mean `{known[0]}`?"
     if said.endswith("`$.count`"):
@@ -208,7 +221,7 @@ def _wrong_field(said: str) -> str:
 
 
 def _wrong_place(body: bytes, said: str) -> str:
-    """What msgspec said of a text that is no JSON, with what stands at the place that it names."""
+    """The message of msgspec about a text that is no JSON, with the character at fault."""
     place = _BYTE.search(said)
     rest = body[int(place[1]) :].decode("utf-8", "replace") if place else ""
     if not rest:
@@ -347,7 +360,7 @@ def _payload_of(code: str) -> bytes:
 
 
 def _missing_after(text: str) -> str:
-    """What is missing of a code that ends within its payload, or after it."""
+    """Name the missing part of a code that ends within its payload, or after it."""
     try:
         _read_payload(_decode_part("payload", text))
     except LicenseError:
@@ -356,7 +369,7 @@ def _missing_after(text: str) -> str:
 
 
 def _read_payload(body: bytes) -> _Payload:
-    """Decode and check the signed fields; LicenseError says what is wrong."""
+    """Decode and check the signed fields; LicenseError names the fault."""
     try:
         payload = msgspec.json.decode(body, type=_Payload)
     except msgspec.ValidationError as fault:

@@ -26,6 +26,10 @@ _READ_BY_SERVERS = ("share", "share_limit", *_TIMES, OVERDRAFT, REPLACES)
 _ID = re.compile(r"[A-Za-z0-9._:-]{1,64}")
 
 
+class LicenseWarning(UserWarning):
+    """A license code, or a register of sales, has a likely mistake."""
+
+
 def doubts(code: LicenseCode, today: date) -> Iterator[str]:
     """Find likely mistakes in a code that is signed on this day."""
     if code.expires is not None and code.expires < today:
@@ -47,7 +51,7 @@ def doubts(code: LicenseCode, today: date) -> Iterator[str]:
             )
         elif name == "offline" and 0 < duration(value) < _LEAST_OFFLINE_S:
             yield f"the option `offline` is {shown(value)}, less than an hour: a month is 30d"
-        elif name not in _READ_BY_SERVERS and (hint := _meant(name, _READ_BY_SERVERS)):
+        elif name not in _READ_BY_SERVERS and (hint := meant(name, _READ_BY_SERVERS)):
             yield f"license servers ignore the option {shown(name)}{hint}"
     if "share_limit" in (options := dict(code.options)) and "share" not in options:
         yield "the option `share_limit` has no effect without `share`"
@@ -59,7 +63,7 @@ def unread(name: str, value: str) -> str:
     if name == "share":
         kinds = value.lower().replace(" ", "").split(",")
         if unknown := next((kind for kind in kinds if kind not in SHARED_BY), None):
-            hint = _meant(unknown, SHARED_BY)
+            hint = meant(unknown, SHARED_BY)
             expected = f"some of {', '.join(SHARED_BY)}{hint}"
     elif name == "share_limit" and not re.fullmatch("[1-9][0-9]{0,5}", value):
         expected = "the most programs on one seat"
@@ -94,7 +98,7 @@ def adding_up(
                 yield from (f"{feature}: code {code.id}: {fault}" for fault in faults if fault)
             lacking = [id for id in code.replaces or () if (feature, id) not in ids]
             if lacking and len(rows) > 1 and code.code not in known:
-                hint = _meant(lacking[0], [other.id for other in rows if other is not code])
+                hint = meant(lacking[0], [other.id for other in rows if other is not code])
                 yield (
                     f"{feature}: code {code.id} replaces {lacking[0]}, and no code here has that"
                     f" id{hint}: its {code.count} seats are added to those of the others"
@@ -109,7 +113,7 @@ def adding_up(
                 )
 
 
-def _meant(word: str, known: Collection[str]) -> str:
+def meant(word: str, known: Collection[str]) -> str:
     """The known word that a mistyped one is like, as the end of a message; empty if none is."""
     near = get_close_matches(word.lower().replace("-", "_"), known, 1, 0.75)
     near = near or get_close_matches(word, known, 1, 0.75)

@@ -1,7 +1,7 @@
 """The vendor's key pair (Ed25519): the private key signs license codes, the public one checks them.
 
 Keys are PEM text (PKCS #8, RFC 5958, and SubjectPublicKeyInfo, RFC 8410), which openssl reads too.
-Lines above the key say what the file is. No message and no repr shows a private key.
+Lines above the key describe the file. No message and no repr shows a private key.
 """
 
 from __future__ import annotations
@@ -133,7 +133,7 @@ def is_locked(path: Path) -> bool:
 
 
 def load_private_key(path: Path, passphrase: str | None = None) -> VendorPrivateKey:
-    """Load the vendor's private key; LicenseError says what the file is instead.
+    """Load the vendor's private key; LicenseError describes a file of another kind.
 
     `passphrase` is ignored if the key is not locked with one.
     """
@@ -158,7 +158,7 @@ def load_private_key(path: Path, passphrase: str | None = None) -> VendorPrivate
 
 
 def load_public_key(path: Path) -> VendorPublicKey:
-    """Load a vendor's public key; LicenseError says what the file is instead."""
+    """Load a vendor's public key; LicenseError describes a file of another kind."""
     return load_public_keys(path)[0]
 
 

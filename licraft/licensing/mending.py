@@ -3,7 +3,7 @@
 A signature tells that a code was changed, and not where. But a code that was typed from paper
 usually has one wrong character. So all codes that differ in one place are tried, until a signature
 fits. That takes seconds: `licraft vendor inspect` does it, and no server. It does not help a
-forger, who would have to know a signed code except for one character.
+forger: it needs a signed code with all characters but one.
 """
 
 from __future__ import annotations

@@ -73,9 +73,9 @@ def readings(text: str) -> tuple[str, ...]:
 
 
 def split_codes(text: str) -> list[str]:
-    """The license codes in a text, without what stands around them.
+    """The license codes in a text, without the words around them.
 
-    What looks like the rest of a code is a part too: reading it fails, so that nobody overlooks it.
+    A likely rest of a code is a part too: reading it fails, so that nobody overlooks it.
     So is a text without any code.
     """
     bare = _unmarked(text)

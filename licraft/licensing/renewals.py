@@ -11,8 +11,9 @@ from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import VendorPrivateKey
 
-_MAX_ID_CHARS = 64
-_TERM = re.compile(r":[0-9]{4}-[0-9]{2}-[0-9]{2}$")
+MAX_ID_CHARS = 64
+TERM = re.compile(r":[0-9]{4}-[0-9]{2}-[0-9]{2}$")
+"""The end of a renewal's id."""
 
 
 def renewed(text: str, key: VendorPrivateKey) -> LicenseCode:
@@ -34,6 +35,14 @@ def first_day(old: LicenseCode) -> date | None:
     return None if old.expires in (None, date.max) else old.expires + timedelta(days=1)
 
 
+def terms_of(old: LicenseCode) -> dict[str, Any]:
+    """The arguments of `make_code` that a code hands on to the next one: all but id and days."""
+    names = ("vendor", "feature", "count", "version", "pool", "pool_key")
+    overdraft = {OVERDRAFT: str(old.overdraft)} if old.overdraft else {}
+    options = {**old.program_options, **overdraft}
+    return {**{name: getattr(old, name) for name in names}, "options": options}
+
+
 def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     """Make the code that follows an old one; `terms` are arguments of `make_code`.
 
@@ -45,13 +54,10 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
         raise LicenseError(f"the old code ends on {old.expires}: say when the new one does")
     if terms.get("feature") not in (None, old.feature):
         raise LicenseError(f"the old code is for {old.feature}: another feature has other codes")
-    overdraft = {OVERDRAFT: str(old.overdraft)} if old.overdraft else {}
-    kept = {name: getattr(old, name) for name in ("vendor", "feature", "count", "version")}
-    kept |= {"pool": old.pool, "pool_key": old.pool_key, "starts": first_day(old)}
-    kept |= {"options": {**old.program_options, **overdraft}}
+    kept = {**terms_of(old), "starts": first_day(old)}
     if terms.get("expires"):
-        id = f"{_TERM.sub('', old.id)}:{terms['expires']}"
-        kept["id"] = id if len(id) <= _MAX_ID_CHARS else None
+        id = f"{TERM.sub('', old.id)}:{terms['expires']}"
+        kept["id"] = id if len(id) <= MAX_ID_CHARS else None
     given = {name: value for name, value in terms.items() if value}
     replaces = dict.fromkeys((old.id, *given.pop("replaces", ())))
     return make_code(key, **{**kept, **given}, replaces=replaces)

@@ -1,0 +1,68 @@
+"""Opens the register for the commands of `licraft vendor`, and describes the codes they make."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.output import listed, say, seats
+from licraft.cli.common.vendors import wrong_usage
+from licraft.core.license import LicenseCode
+from licraft.licensing.doubts import doubts
+from licraft.licensing.register import changing
+from licraft.licensing.sales import Sale, Sales
+
+VARIABLE = "LICRAFT_VENDOR_REGISTER"
+
+Command = TypeVar("Command", bound=Callable[..., Any])
+
+
+def register_option(*, required: bool = False) -> Callable[[Command], Command]:
+    """The option that names the register."""
+    return click.option(
+        "--register",
+        metavar="FILE",
+        envvar=VARIABLE,
+        required=required,
+        type=click.Path(path_type=Path, dir_okay=False),
+        help=f"The register of sales, a CSV file; default: {VARIABLE}.",
+    )
+
+
+@contextmanager
+def selling(register: Path, *, exists: bool = False) -> Iterator[Sales]:
+    """Yield the sales of a register, and write the new ones. Print no code before that."""
+    is_new = not register.exists()
+    if is_new and exists:
+        raise NotPossible(f"{register}: there is no such register")
+    with wrong_usage(), changing(register, say) as sales:
+        yield sales
+    if is_new:
+        say(f"{register} is a new register")
+
+
+def tell_sale(sales: Sales, sale: Sale, as_json: bool) -> None:
+    """Describe a code of the register, and say its likely mistakes."""
+    code = sale.code
+    if not as_json:
+        again = "" if code.id in sales.new else ", as sold before"
+        until = f"until {code.expires}" if code.expires else "without an end"
+        say(f"{code.id} for {sale.customer}, {until}{again}: {effect(code)}")
+    for line in doubts(code, sales.today):
+        say(line)
+
+
+def effect(code: LicenseCode) -> str:
+    """Describe the seats that a code adds to those of a customer."""
+    what = f"{seats(code.count, code.feature)}"
+    what += f" for version {code.version} and older ones" if code.version else " for every version"
+    what += f" from {code.starts} on" if code.starts else ""
+    what += f", and {code.overdraft} more as overdraft" if code.overdraft else ""
+    if code.replaces:
+        return f"{what}, in place of those of {listed(code.replaces)}"
+    return f"{what}, beside those of other codes"

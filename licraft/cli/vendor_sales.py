@@ -1,0 +1,212 @@
+"""`licraft vendor renew`, `upgrade`, `list` and `record`: the commands of a vendor's register."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from datetime import date
+from pathlib import Path
+
+import click
+
+from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.options import as_json_option
+from licraft.cli.common.output import Columns, print_json, print_table, say
+from licraft.cli.common.types import Count, Day
+from licraft.cli.common.vendors import (
+    codes_of,
+    key_option,
+    passphrase_option,
+    private_key,
+    wrong_usage,
+)
+from licraft.cli.vendor_register import register_option, selling, tell_sale
+from licraft.licensing.codes import read_code
+from licraft.licensing.keys import PUBLIC_NAME, load_public_keys
+from licraft.licensing.register import read_sales
+from licraft.licensing.sales import Sale, Sales
+from licraft.wire import MAX_COUNT
+
+
+@click.command()
+@click.argument("old", metavar="ID")
+@key_option
+@register_option(required=True)
+@click.option(
+    "--expires",
+    required=True,
+    metavar="DAY",
+    help="The new last day (UTC), as YYYY-MM-DD, or 365d for 365 whole days.",
+)
+@click.option(
+    "--starts",
+    type=Day(),
+    metavar="DAY",
+    help="The first day; default: the day after the old code ends.",
+)
+@click.option("--count", type=Count(1, MAX_COUNT), help="How many seats; default: as before.")
+@click.option("--version", help="The newest version that is licensed; default: as before.")
+@passphrase_option
+@as_json_option
+def renew(
+    old: str,
+    key_path: Path,
+    register: Path,
+    expires: str,
+    starts: date | None,
+    count: int | None,
+    version: str | None,
+    passphrase_file: Path | None,
+    as_json: bool,
+) -> None:
+    """Print the next term of a code in the register.
+
+    It begins when the old code ends, so it may be mailed early. The same command prints the same
+    code again.
+
+    \b
+    licraft vendor renew order-4711 --expires 365d --key vendor.key --register sales.csv
+    """
+    key = private_key(key_path, passphrase_file)
+    terms = {"starts": starts, "expires": expires, "count": count, "version": version}
+    with selling(register, exists=True) as sales:
+        sale = sales.sell(key, {"renews": old, **terms})
+    _print_codes(sales, [sale], as_json)
+
+
+@click.command()
+@click.argument("old", metavar="ID")
+@key_option
+@register_option(required=True)
+@click.option("--version", required=True, help="The newest version that is licensed from now on.")
+@click.option(
+    "--count",
+    type=Count(1, MAX_COUNT),
+    help="Upgrade only so many seats; a second code has the others. Default: all.",
+)
+@passphrase_option
+@as_json_option
+def upgrade(
+    old: str,
+    key_path: Path,
+    register: Path,
+    version: str,
+    count: int | None,
+    passphrase_file: Path | None,
+    as_json: bool,
+) -> None:
+    """Replace a code in the register by one for a newer version.
+
+    The new code has all other terms of the old one. The same command prints the same code again.
+
+    \b
+    licraft vendor upgrade order-4711 --version 2028 --key vendor.key --register sales.csv
+    """
+    key = private_key(key_path, passphrase_file)
+    with selling(register, exists=True) as sales:
+        made = sales.upgrade(key, old, version, count)
+    _print_codes(sales, made, as_json)
+
+
+def _print_codes(sales: Sales, made: Sequence[Sale], as_json: bool) -> None:
+    if as_json:
+        click.echo(json.dumps({"codes": [{"id": s.code.id, "code": s.code.code} for s in made]}))
+    else:
+        click.echo("\n".join(sale.code.code for sale in made))
+    for sale in made:
+        tell_sale(sales, sale, as_json)
+
+
+def _days(context: click.Context, parameter: click.Parameter, value: str | None) -> int | None:
+    """A number of days, from `60` or `60d`."""
+    return None if value is None else Count(0).convert(value.removesuffix("d"), parameter, context)
+
+
+@click.command("list")
+@register_option(required=True)
+@click.option("--customer", metavar="NAME", help="Only the codes of this customer.")
+@click.option(
+    "--ending",
+    metavar="DAYS",
+    callback=_days,
+    help="Only codes without a renewal that end within so many days, or have ended within them.",
+)
+@click.option("--codes", "as_codes", is_flag=True, help="Print the codes themselves, one a line.")
+@as_json_option
+def list_sales(
+    register: Path, customer: str | None, ending: int | None, as_codes: bool, as_json: bool
+) -> None:
+    """List the codes in the register.
+
+    \b
+    licraft vendor list --register sales.csv --ending 60d
+    licraft vendor list --register sales.csv --customer Acme --codes
+    """
+    if as_codes and as_json:
+        raise click.UsageError("--codes and --json: give one of them")
+    with wrong_usage():
+        sales = read_sales(register, say)
+        found = sales.of(customer) if ending is None else sales.ending(ending, customer)
+    statuses = sales.statuses()
+
+    def successors(sale: Sale) -> list[str]:
+        return [other.code.id for other in sales.successors(sale)]
+
+    if as_json:
+        names = ("id", "feature", "count", "version", "starts", "expires", "pool", "pool_key")
+        rows = [
+            {"customer": sale.customer}
+            | {name: getattr(sale.code, name) for name in (*names, "replaces", "code")}
+            | {"status": statuses[sale.code.id], "replaced_by": successors(sale)}
+            for sale in found
+        ]
+        print_json({"sales": rows})
+    elif not found:
+        say("the register is empty" if ending is None else f"no code ends within {ending} days")
+    elif as_codes:
+        click.echo("\n".join(sale.code.code for sale in found))
+    else:
+        columns: Columns[Sale] = {
+            "CUSTOMER": lambda sale: sale.customer,
+            "ID": lambda sale: sale.code.id,
+            "FEATURE": lambda sale: sale.code.feature,
+            "SEATS": lambda sale: sale.code.count,
+            "VERSION": lambda sale: sale.code.version,
+            "STARTS": lambda sale: sale.code.starts,
+            "EXPIRES": lambda sale: sale.code.expires,
+            "STATUS": lambda sale: statuses[sale.code.id],
+            "REPLACED BY": lambda sale: ", ".join(successors(sale)) or None,
+        }
+        print_table(columns, found, spare=("STARTS", "REPLACED BY"))
+
+
+@click.command()
+@click.argument("codes", metavar="[CODE|FILE]...", nargs=-1)
+@register_option(required=True)
+@click.option("--customer", metavar="NAME", required=True, help="The customer that has the codes.")
+@click.option(
+    "--pub",
+    "public_path",
+    metavar="FILE",
+    required=True,
+    type=click.Path(path_type=Path),
+    help=f"The public key that checks the codes ({PUBLIC_NAME}).",
+)
+def record(codes: tuple[str, ...], register: Path, customer: str, public_path: Path) -> None:
+    """Enter codes that were made without the register.
+
+    Give the codes themselves, or files with codes, such as mails and license files; default:
+    standard input.
+
+    \b
+    licraft vendor record acme.lic --customer Acme --pub vendor.pub --register sales.csv
+    """
+    with wrong_usage():
+        keys = load_public_keys(public_path)
+        read = [read_code(text, keys) for part in codes or ("-",) for text in codes_of(part)]
+    if not read:
+        raise NotPossible("no license code is given, here or on standard input")
+    with selling(register) as sales:
+        for code in read:
+            sales.record(customer, code)
+    click.echo(f"{register}: {len(sales.new)} of {len(read)} codes are new")

@@ -1,0 +1,268 @@
+"""A vendor's register: a CSV file with a row for each license code that was sold.
+
+Only the columns `customer` and `code` count. The others repeat the signed code for people, so no
+spreadsheet can change the terms of a sale. A change locks the register, writes a new file beside
+it, and renames that: after a crash the register has all new rows or none.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+import sys
+import time
+import warnings
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import replace
+from datetime import UTC, date, datetime
+from pathlib import Path
+from typing import Any
+
+from licraft.core.license import REPLACES, LicenseCode
+from licraft.errors import LicenseError
+from licraft.licensing.codes import read_code
+from licraft.licensing.doubts import LicenseWarning, doubts
+from licraft.licensing.keys import VendorPrivateKey
+from licraft.licensing.paste import PREFIX
+from licraft.licensing.sales import Sale, Sales
+from licraft.licensing.sheet import Sheet, days_meant, empty_sheet
+from licraft.licensing.wording import first_of, shown
+
+MAX_REGISTER_BYTES = 64 * 1024 * 1024
+LOCK_WAIT_S = 60.0
+
+_HEADINGS = (
+    *("customer", "id", "feature", "seats", "version", "starts", "expires", "replaces"),
+    *("options", "pool", "pool_key", "sold", "code"),
+)
+_WORKBOOKS = (".xlsx", ".xls", ".ods", ".numbers")
+
+Tell = Callable[[str], None]
+"""Gets a line for people about a likely mistake."""
+
+
+class Register:
+    """A vendor's sales, in a CSV file. Programs and threads may use it at the same time.
+
+    A method returns a code only when the file has it. All raise LicenseError.
+    """
+
+    def __init__(self, path: str | Path) -> None:
+        self.path = Path(path)
+
+    def sell(self, key: VendorPrivateKey, customer: str, **terms: Any) -> Sale:
+        """Make a code of the arguments of `make_code`; a repeated order gets the same code."""
+        return self._change(lambda sales: [sales.sell(key, {**terms, "customer": customer})])[0]
+
+    def renew(self, key: VendorPrivateKey, old: str, expires: date | str, **terms: Any) -> Sale:
+        """Make the next term of the code with the id `old`; `terms` differ from its own."""
+        order = {**terms, "renews": old, "expires": expires}
+        return self._change(lambda sales: [sales.sell(key, order)])[0]
+
+    def upgrade(
+        self, key: VendorPrivateKey, old: str, version: str, count: int | None = None
+    ) -> list[Sale]:
+        """Replace the code with the id `old` by one for a newer version.
+
+        If `count` is less than its seats, a second code has the others.
+        """
+        return self._change(lambda sales: sales.upgrade(key, old, version, count))
+
+    def record(self, customer: str, code: LicenseCode) -> Sale:
+        """Enter a code that was made without the register."""
+        with changing(self.path, _warn) as sales:
+            return sales.record(customer, code)
+
+    def sales(self, customer: str | None = None) -> list[Sale]:
+        """The sales of one customer, or of all."""
+        return read_sales(self.path, _warn).of(customer)
+
+    def ending(self, days: int) -> list[Sale]:
+        """The sales without a renewal whose last day is within `days`, before today or after."""
+        return read_sales(self.path, _warn).ending(days)
+
+    def _change(self, sell: Callable[[Sales], list[Sale]]) -> list[Sale]:
+        with changing(self.path, _warn) as sales:
+            made = sell(sales)
+        for sale in made:
+            for doubt in doubts(sale.code, sales.today):
+                warnings.warn(f"{sale.code.id}: {doubt}", LicenseWarning, stacklevel=3)
+        return made
+
+
+def read_sales(path: Path, tell: Tell) -> Sales:
+    """Read a register; raises LicenseError."""
+    with _faults_name(path):
+        return _read(path, _bytes(path), tell)[1]
+
+
+@contextmanager
+def changing(path: Path, tell: Tell) -> Iterator[Sales]:
+    """Lock a register and yield its sales; write the new ones, unless an exception is raised.
+
+    A file that does not exist is made. Raises LicenseError.
+    """
+    file = Path(os.path.realpath(path))
+    with _faults_name(path):
+        if file.suffix.lower() in _WORKBOOKS:
+            raise LicenseError("a register is a CSV file, and no workbook")
+        lock = _lock(file)
+    try:
+        with _faults_name(path):
+            data = _bytes(file) if file.exists() else b""
+            sheet, sales = _read(path, data, tell)
+        yield sales
+        if sales.new:
+            with _faults_name(path):
+                _write(file, sheet.with_rows(_row(s, sales.today) for s in sales.new.values()))
+    finally:
+        os.close(lock)
+
+
+def _warn(line: str) -> None:
+    warnings.warn(line, LicenseWarning, stacklevel=2)
+
+
+@contextmanager
+def _faults_name(path: Path) -> Iterator[None]:
+    """Put the name of the register in front of each fault."""
+    try:
+        yield
+    except LicenseError as fault:
+        raise LicenseError(f"{path}: {fault}") from None
+    except OSError as fault:
+        raise LicenseError(f"{path}: the register cannot be used: {fault.strerror}") from fault
+
+
+# -- rows ---------------------------------------------------------------------------------
+
+
+def _row(sale: Sale, today: date) -> dict[str, object]:
+    code = sale.code
+    same = ("id", "feature", "version", "starts", "expires", "pool", "pool_key", "code")
+    options = (f"{name}={value}" for name, value in code.options if name != REPLACES)
+    return {
+        **{name: getattr(code, name) for name in same},
+        **{"customer": sale.customer, "seats": code.count, "sold": today},
+        **{"replaces": " ".join(code.replaces or ()), "options": " ".join(options)},
+    }
+
+
+def _read(path: Path, data: bytes, tell: Tell) -> tuple[Sheet, Sales]:
+    """Read the sales in the bytes of a register. A row that may be a damaged sale is a fault."""
+    sheet = Sheet(data if data.strip() else empty_sheet(_HEADINGS), ("customer", "code"))
+    sales = Sales(datetime.now(UTC).date())
+    notes = []
+    if sheet.guessed:
+        notes.append('it is read as Windows-1252: if names look wrong, save it as "CSV UTF-8"')
+    for number, row, cells in sheet.rows():
+        text = row.get("code", "")
+        try:
+            if PREFIX not in text and any(f"{PREFIX}." in cell for cell in cells):
+                raise LicenseError("its license code is not in the column `code`")
+            if PREFIX not in text and not (row.get("id") and row.get("feature")):
+                continue  # a note, or a sum
+            if not text or not row.get("customer"):
+                missing = "customer" if text else "code"
+                raise LicenseError(f"its `{missing}` is empty: fill it in, or delete the row")
+            # The register is the vendor's own. A renewal or an upgrade checks the signature.
+            sale = Sale(row["customer"], replace(read_code(text, ()), trusted=True))
+            sales.add(sale, days_meant(row.get("sold", "")))
+        except LicenseError as fault:
+            raise LicenseError(f"row {number}: {fault}") from None
+        notes += (f"row {number}: {note}" for note in _edited(row, sale.code))
+    for note in first_of(notes):
+        tell(f"{path}: {note}")
+    return sheet, sales
+
+
+def _edited(row: Mapping[str, str], code: LicenseCode) -> Iterator[str]:
+    """Find cells that somebody has changed, perhaps in the hope of changing the code."""
+    seats, days = row.get("seats", ""), days_meant(row.get("expires", ""))
+    if seats.isdecimal() and seats.lstrip("0") != str(code.count):
+        yield f"`seats` is {shown(seats)}, but the code has {code.count}, and the code counts"
+    # Some spreadsheets write years with two digits.
+    if days and f"{code.expires}"[2:] not in (f"{day}"[2:] for day in days):
+        end = f"ends on {code.expires}" if code.expires else "has no end"
+        yield f"`expires` is {shown(row['expires'])}, but the code {end}, and the code counts"
+
+
+# -- the file -----------------------------------------------------------------------------
+
+
+def _bytes(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return _within_limit(file.read(MAX_REGISTER_BYTES + 1))
+
+
+def _within_limit(data: bytes) -> bytes:
+    if len(data) > MAX_REGISTER_BYTES:
+        raise LicenseError(
+            f"a register may have {MAX_REGISTER_BYTES >> 20} MiB: move the rows of expired codes to"
+            " another file"
+        )
+    return data
+
+
+def _lock(path: Path) -> int:
+    """Lock a register; returns the descriptor that holds the lock until it is closed."""
+    name = path.with_name(f".{path.name}.lock")
+    # Another user may own the lock. Reading is enough to take it, except over NFS.
+    others = name.exists() and not os.access(name, os.W_OK)
+    lock = os.open(name, os.O_RDONLY if others else os.O_RDWR | os.O_CREAT, 0o666)
+    until = time.monotonic() + LOCK_WAIT_S
+    while True:
+        try:
+            if sys.platform == "win32":
+                import msvcrt
+
+                msvcrt.locking(lock, msvcrt.LK_NBLCK, 1)
+            else:
+                import fcntl
+
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as fault:
+            taken = fault.errno in (errno.EAGAIN, errno.EACCES)
+            if taken and time.monotonic() < until:
+                time.sleep(0.02)
+                continue
+            os.close(lock)
+            if taken:
+                raise LicenseError(f"another command has kept it for {LOCK_WAIT_S:g} s") from None
+            raise
+        return lock
+
+
+def _write(path: Path, data: bytes) -> None:
+    """Replace a register in one step, which survives a loss of power."""
+    # A spreadsheet would save its own rows over the new ones. Excel on Windows locks the file.
+    for name in (f".~lock.{path.name}#", f"~${path.name}"):
+        if path.with_name(name).exists():
+            raise LicenseError(
+                f"it is open in a spreadsheet: close it there, or else delete {name}"
+            )
+    aside = path.with_name(f".{path.name}.new")
+    try:
+        with aside.open("wb") as file:
+            with suppress(FileNotFoundError):
+                path.open("r+b").close()  # A rename would ignore that the file is read-only.
+                shutil.copymode(path, aside)
+            if sys.platform != "win32":
+                with suppress(OSError):  # A shop keeps its register when root adds a row.
+                    os.chown(aside, path.stat().st_uid, path.stat().st_gid)
+            file.write(_within_limit(data))
+            file.flush()
+            os.fsync(file.fileno())
+        aside.replace(path)
+    except PermissionError:
+        raise LicenseError("it cannot be written: is it read-only, or open in Excel?") from None
+    finally:
+        aside.unlink(missing_ok=True)
+    if sys.platform != "win32":
+        folder = os.open(path.parent, os.O_RDONLY)
+        try:
+            os.fsync(folder)
+        finally:
+            os.close(folder)

@@ -1,0 +1,172 @@
+"""The rules of a vendor's register: no order, however often it is given, doubles seats."""
+
+import random
+from datetime import date, timedelta
+
+import pytest
+
+from licraft.core.license import LicenseFile, counts
+from licraft.errors import LicenseError
+from licraft.licensing.codes import make_code, read_code
+from licraft.licensing.keys import generate
+from licraft.licensing.sales import Sale, Sales
+
+KEY = generate()
+TODAY = date(2030, 6, 1)
+ORDER = {"customer": "Acme", "id": "o-1", "feature": "cad", "count": 10, "version": "2027"}
+YEAR = {**ORDER, "expires": "2030-12-31"}
+
+
+def later(sales, days=0):
+    """The same sales as the next command reads them."""
+    again = Sales(sales.today + timedelta(days))
+    for sale in sales.of():
+        again.add(sale, {sales.today})
+    return again
+
+
+def sold(*orders):
+    sales = Sales(TODAY)
+    for order in orders:
+        sales.sell(KEY, order)
+        sales = later(sales)
+    return sales
+
+
+def seats(day, *sales):
+    return counts(LicenseFile(None, 1, "", tuple(s.code for s in sales)), "acme", day)["cad"]
+
+
+def test_a_repeated_trial_is_the_same_code_on_a_later_day_and_a_longer_one_is_refused():
+    sales = later(sold({**ORDER, "expires": "30d"}), 3)
+    assert [sales.sell(KEY, {**ORDER, "customer": " ACME", "expires": "30d"})] == sales.of()
+    assert sales.new == {}
+    with pytest.raises(LicenseError, match="expires 2030-07-01, not 2030-08-03"):
+        sales.sell(KEY, {**ORDER, "expires": "60d"})
+
+
+@pytest.mark.parametrize(
+    ("order", "fault"),
+    [
+        ({"count": 11}, "the id o-1 is that of a code for Acme with count 10, not 11"),
+        ({"customer": "Other"}, "another customer than Other"),
+        ({"id": None}, "Acme has bought the same before, as o-1"),
+        ({"id": "n", "customer": None}, "needs the customer's name"),
+        ({"id": "n", "customer": "a\x1b[0m"}, "expected 1 to 200 printable"),
+        ({"id": "n", "replaces": ["o-11"]}, r"no code 'o-11' \(is it o-1\?\)"),
+        ({"id": "n", "replaces": ["o-1"], "feature": "sim"}, "o-1 is for cad, not for sim"),
+        ({"id": "n", "replaces": ["o-1"], "customer": "B"}, "o-1 was sold to Acme, not to B"),
+        ({"id": "n", "options": {"replaces": "o-11"}}, "give the ids by --replaces"),
+        ({"replaces": ["o-1"]}, "each code needs an id of its own"),
+    ],
+)
+def test_an_order_that_could_double_seats_is_refused(order, fault):
+    sales = sold(YEAR)
+    with pytest.raises(LicenseError, match=fault):
+        sales.sell(KEY, {**YEAR, **order})
+    assert sales.new == {}
+
+
+def test_a_code_for_another_pool_needs_the_name_of_its_customer():
+    sales = sold({**YEAR, "pool_key": 43 * "a"})
+    moved = {**YEAR, "id": "n", "replaces": ["o-1"], "pool_key": 43 * "b"}
+    with pytest.raises(LicenseError, match="bound to another pool of Acme"):
+        sales.sell(KEY, {**moved, "customer": None})
+    assert sales.sell(KEY, moved).code.replaces == ("o-1",)
+
+
+def test_a_code_is_replaced_once_and_the_refusal_names_the_newest():
+    first = {"renews": "o-1", "expires": "365d"}
+    sales = sold(YEAR, first, {"renews": "o-1:2031-12-31", "expires": "2032-12-31"})
+    assert sales.sell(KEY, first) == sales.of()[1]
+    with pytest.raises(
+        LicenseError, match=r"o-1 is replaced already.* name o-1:2032-12-31 instead"
+    ):
+        sales.sell(KEY, {"renews": "o-1", "expires": "2033-12-31"})
+
+
+def test_codes_that_are_made_together_may_share_the_old_seats_and_no_more():
+    sales = sold(YEAR)
+    for id, count in (("a", 6), ("b", 4)):
+        sales.sell(KEY, {**YEAR, "id": id, "count": count, "replaces": ["o-1"]})
+    with pytest.raises(LicenseError, match="replaced already"):
+        sales.sell(KEY, {**YEAR, "id": "c", "count": 1, "replaces": ["o-1"]})
+
+
+def test_a_renewal_whose_id_would_be_too_long_is_made_once():
+    renewal = {"renews": 64 * "x", "expires": "365d"}
+    assert len(sold({**YEAR, "id": 64 * "x"}, renewal, renewal).of()) == 2
+
+
+def test_an_upgrade_of_some_seats_keeps_the_others_and_one_overdraft():
+    sales = sold({**YEAR, "options": {"overdraft": "2", "solver": "fast"}})
+    made = sales.upgrade(KEY, "o-1", "2028", 3)
+    terms = [(s.code.id, s.code.count, s.code.version, s.code.overdraft) for s in made]
+    assert terms == [("o-1:v2028", 3, "2028", 2), ("o-1:v2027", 7, "2027", 0)]
+    assert [sale.code.program_options for sale in made] == 2 * [{"solver": "fast"}]
+    assert seats(TODAY, *sales.of()) == 10
+    sales = later(sales, 1)
+    assert sales.upgrade(KEY, "o-1", "2028", 3) == made
+    assert sales.upgrade(KEY, "o-1:v2027", "2028")[0].code.id == "o-1:v2028:2"
+
+
+@pytest.mark.parametrize(("count", "starts"), [(10, None), (20, date(2031, 1, 1))])
+def test_an_upgrade_of_a_renewal_counts_at_once_unless_it_has_other_seats(count, starts):
+    sales = sold(YEAR, {"renews": "o-1", "expires": "365d", "count": count})
+    (upgrade,) = sales.upgrade(KEY, "o-1:2031-12-31", "2028")
+    assert (upgrade.code.starts, upgrade.code.expires) == (starts, date(2031, 12, 31))
+    assert seats(TODAY, sales.of()[0], upgrade) == 10  # The renewal was never installed.
+
+
+@pytest.mark.parametrize(
+    ("old", "version", "count", "fault"),
+    [
+        (None, "2028", None, "for every version"),
+        ("2027", "2026", None, "2026 is not newer"),
+        ("2027", "2028", 11, "has 10 seats"),
+    ],
+)
+def test_an_upgrade_that_is_none_is_refused(old, version, count, fault):
+    with pytest.raises(LicenseError, match=fault):
+        sold({**YEAR, "version": old}).upgrade(KEY, "o-1", version, count)
+
+
+def test_terms_are_not_taken_from_a_code_that_another_key_has_signed():
+    sales = Sales(TODAY)
+    forged = make_code(generate(), feature="cad", count=999, id="o-1", version="1")
+    sales.add(Sale("Acme", read_code(forged, ())))
+    with pytest.raises(LicenseError, match="not signed by this key"):
+        sales.upgrade(KEY, "o-1", "2")
+    with pytest.raises(LicenseError, match="not signed by this key"):
+        sales.sell(KEY, {"renews": "o-1", "expires": "30d"})
+
+
+def test_the_list_of_ending_codes_has_lapsed_ones_and_no_renewed_one():
+    ends = {"far": "2030-08-01", "soon": "2030-07-31", "lapsed": "2030-05-01", "old": "2029-01-01"}
+    orders = [{**ORDER, "id": id, "expires": day} for id, day in ends.items()]
+    renewed = [{**ORDER, "expires": "2030-06-02"}, {"renews": "o-1", "expires": "365d"}]
+    sales = sold(*orders, *renewed, {**ORDER, "id": "never"})
+    assert [sale.code.id for sale in sales.ending(60)] == ["lapsed", "soon"]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_no_choice_of_a_customers_codes_has_more_seats_than_were_sold(seed):
+    chance = random.Random(seed)
+    sales = sold(YEAR)
+    for _ in range(25):
+        sales = later(sales, chance.choice([0, 0, 1, 200]))
+        before, old = later(sales), chance.choice(sales.of()[-4:]).code
+        try:
+            if chance.random() < 0.5:
+                early = chance.choice([None, None, sales.today])
+                term = chance.choice(["30d", "365d"])
+                sales.sell(KEY, {"renews": old.id, "expires": term, "starts": early})
+            else:
+                count = chance.choice([None, 1, 5])
+                sales.upgrade(KEY, old.id, str(int(old.version) + 1), count)
+        except LicenseError:
+            sales = before
+    assert len(sales.of()) > 2
+    for _ in range(200):
+        installed = chance.sample(sales.of(), chance.randint(1, len(sales.of())))
+        assert seats(sales.today + timedelta(chance.randrange(800)), *installed) <= 10
