@@ -4,16 +4,38 @@ from __future__ import annotations
 
 import sys
 
+_NOT_ON_WINDOWS = ("demo", "notify", "openapi", "run", "top")
+"""The commands that need a server's modules, or a POSIX terminal."""
+
 
 def main() -> None:
     """Run `licraft` with the arguments of this process."""
-    if sys.argv[1:2] == ["exec"]:
+    command = "".join(sys.argv[1:2])
+    if sys.platform == "win32" and command in _NOT_ON_WINDOWS:
+        _refuse(f"{command} does not run on Windows: run it on Linux, or in WSL")
+    if command == "exec":
+        import signal
+
+        if not hasattr(signal, "sigtimedwait"):  # Windows and macOS
+            _refuse(
+                "exec needs Linux: on this system it cannot stop a command whose seats are lost."
+                " Hold them with `licraft checkout FEATURE` while the command runs, or have the"
+                " program check them out with licraft's client"
+            )
         from licraft.cli.common.usual_exec import run_usual
 
         run_usual(sys.argv[2:])
     from licraft.cli.main import main
 
     main()
+
+
+def _refuse(text: str) -> None:
+    from licraft.cli.common.messages import say
+    from licraft.cli.common.statuses import USAGE
+
+    say(text)
+    sys.exit(USAGE)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""`licraft exec`: run a command while holding seats. Needs the signals of POSIX."""
+"""`licraft exec`: run a command while holding seats. Not for Windows and macOS."""
 
 from __future__ import annotations
 
@@ -68,9 +68,9 @@ def exec(
     are lost while CMD runs, CMD is ended with all processes that it has started, and the exit
     status is 1 too. It is 127 if there is no such command, 126 if it cannot be run.
 
-    Options end at the first word of CMD. --json prints the seats on standard error, as
-    `licraft checkout` does on standard output. Signals are passed on to CMD. Its environment has
-    LICRAFT_SEAT_ID, LICRAFT_FEATURE and LICRAFT_SERVER.
+    It needs Linux. Options end at the first word of CMD. --json prints the seats on standard
+    error, as `licraft checkout` does on standard output. Signals are passed on to CMD. Its
+    environment has LICRAFT_SEAT_ID, LICRAFT_FEATURE and LICRAFT_SERVER.
 
     \b
     licraft exec cad -- simulate model.inp

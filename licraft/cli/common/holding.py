@@ -22,10 +22,11 @@ LOOK_S = 1.0
 TELL_DAYS = 7
 """People are told when their license ends within so many days."""
 
-_ENDING = (
-    *(signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGUSR2),
-    *(signal.SIGALRM, signal.SIGXCPU),
-)
+_ENDING = [
+    getattr(signal, name)
+    for name in ("SIGTERM", "SIGHUP", "SIGUSR1", "SIGUSR2", "SIGALRM", "SIGXCPU", "SIGBREAK")
+    if hasattr(signal, name)  # Windows has the first and the last one alone.
+]
 
 
 def tell_end(feature: str, day: str | None, days: int | None) -> None:

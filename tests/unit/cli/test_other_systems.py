@@ -1,0 +1,35 @@
+"""On Windows and macOS a command that cannot work says so before it asks any server."""
+
+import subprocess
+import sys
+
+import pytest
+
+MACOS = "del signal.sigtimedwait; sys.platform = 'darwin'"
+SIGNALS = "for name in 'sigtimedwait SIGKILL SIGHUP SIGUSR1 SIGXCPU'.split(): delattr(signal, name)"
+WINDOWS = f"{SIGNALS}\nsys.platform = 'win32'"
+
+
+def licraft(system, *words):
+    program = f"import signal, sys\n{system}\nfrom licraft.__main__ import main\nmain()"
+    return subprocess.run([sys.executable, "-c", program, *words], capture_output=True, text=True)
+
+
+@pytest.mark.parametrize("system", [MACOS, WINDOWS], ids=["macOS", "Windows"])
+def test_exec_names_other_ways(system):
+    done = licraft(system, "exec", "--help")
+    assert (done.returncode, done.stdout) == (2, "")
+    (line,) = done.stderr.splitlines()
+    assert "exec needs Linux" in line
+    assert "`licraft checkout FEATURE`" in line
+
+
+def test_a_server_says_where_it_runs():
+    done = licraft(WINDOWS, "demo", "--help")
+    said = "licraft: demo does not run on Windows: run it on Linux, or in WSL\n"
+    assert (done.returncode, done.stderr) == (2, said)
+
+
+def test_checkout_needs_no_signals_of_posix():
+    done = licraft(SIGNALS, "checkout", "--help")
+    assert (done.returncode, done.stderr) == (0, "")
