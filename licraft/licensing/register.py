@@ -7,7 +7,6 @@ it, and renames that: after a crash the register has all new rows or none.
 
 from __future__ import annotations
 
-import errno
 import os
 import shutil
 import sys
@@ -224,7 +223,7 @@ def _lock(path: Path) -> int:
 
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as fault:
-            taken = fault.errno in (errno.EAGAIN, errno.EACCES)
+            taken = isinstance(fault, BlockingIOError) or sys.platform == "win32"
             if taken and time.monotonic() < until:
                 time.sleep(0.02)
                 continue

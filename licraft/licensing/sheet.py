@@ -67,7 +67,7 @@ class Sheet:
         try:
             for row in islice(self._split(self._separator, strict=True), self._first, None):
                 number += 1
-                cells = [_GUARDED.sub(r"\1", cell.strip()) for cell in row]
+                cells = [_GUARDED.sub(r"\1", c.strip()) if "'" in c else c.strip() for c in row]
                 if list(map(_heading, row)) != self._headings:
                     yield number, dict(zip(self._headings, cells, strict=False)), cells
         except csv.Error as fault:
