@@ -22,7 +22,10 @@ public class Hold {
 
     /** Seconds on a clock that goes on while the machine sleeps, unlike System.nanoTime(). */
     static double clock() throws Exception {
-        return Double.parseDouble(Files.readString(Path.of("/proc/uptime")).split(" ")[0]);
+        var uptime = Path.of("/proc/uptime");
+        if (!Files.exists(uptime))
+            throw new IllegalStateException("this clock needs Linux: see Clocks in docs/other-languages.rst");
+        return Double.parseDouble(Files.readString(uptime).split(" ")[0]);
     }
 
     /** Asks one server after the other; null if none can answer. */
