@@ -26,7 +26,7 @@ def given(file: Path | None) -> list[str]:
     usual ones. Version 0.1.0 took all as it was: that reading comes second, for the keys that it
     has locked.
     """
-    data = read_bytes(file, _MAX_BYTES) if file else os.environb.get(VARIABLE.encode(), b"")
+    data = read_bytes(file, _MAX_BYTES) if file else os.fsencode(os.environ.get(VARIABLE, ""))
     # A passphrase need not be UTF-8: `surrogateescape` keeps its bytes.
     passphrase = decode(data, str(file or VARIABLE), _MAX_BYTES, "surrogateescape")
     passphrase = passphrase.replace("\u00a0", " ").strip()
