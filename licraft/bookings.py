@@ -58,7 +58,7 @@ class BookingChange(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class BookingEnd(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """`POST /v1/bookings/{id}/end`: `client` has the user for whom the booking was made."""
+    """`POST /v1/bookings/{id}/end`: `client` names the user of the booking."""
 
     client: ClientInfo | None = None
 

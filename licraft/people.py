@@ -1,7 +1,7 @@
-"""One person and one machine, however they are spelled.
+"""Compares the names of users and of machines, however they are spelled.
 
 Capital letters do not count. `ann` is also `ACME\\ann` and `ann@acme.com`, while `ACME\\ann` is
-nobody else. Of two names of a machine, `ws12` and `ws12.example.com`, only what both say counts.
+nobody else. Of two names of a machine, `ws12` and `ws12.example.com`, only the common labels count.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def is_machine(named: str, host: str) -> bool:
 
 
 def common_part(user: str, host: str) -> tuple[str, str]:
-    """What all names of a user and of a machine have in common: others may have it, too."""
+    """The part that all names of a user, and of a machine, share; others may have it, too."""
     name = host.lower()
     return bare(user), next(shorter_hosts(name), name)
 

@@ -19,7 +19,7 @@ class LicensePool:
     """A pool of one server that runs; it has 100 seats of `cad`, 50 of `sim` and 20 of `render`."""
 
     urls: list[str]
-    """What `Client` takes."""
+    """The URLs to give to `Client`."""
 
     vendor_key: str = ""
     """The path of the vendor's public key, for programs that ask for proofs."""

@@ -4,7 +4,7 @@ Editors, shells and mail programs save the same words as different bytes. `read_
 give the words: without a byte order mark, also from UTF-16 and UTF-32 that have one, and with line
 feeds alone at the ends of lines. They raise one `TextError` for everything else.
 
-`mended` and `pem` undo what mail programs and word processors do to the words.
+`mended` and `pem` undo the changes that mail programs and word processors make.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from licraft.errors import TextError
 MAX_TEXT_BYTES = 64 * 1024
 """The default limit, for texts of a few lines: keys, tokens, certificates."""
 _SHORT = 16
-"""The characters of a word that anybody could guess."""
+"""A line with fewer characters, among longer ones, is taken for a heading."""
 
 # The mark of UTF-32 begins with that of UTF-16.
 _MARKS = (
@@ -65,7 +65,7 @@ def read_bytes(path: Path, limit: int = MAX_TEXT_BYTES) -> bytes:
 def decode(data: bytes, name: str, limit: int = MAX_TEXT_BYTES, errors: str = "strict") -> str:
     """The text that `data` stands for; `name` tells in a TextError where it came from.
 
-    `errors` says what becomes of bytes that are no UTF-8, as for `bytes.decode`.
+    `errors` handles bytes that are no UTF-8, as in `bytes.decode`.
     """
     if len(data) > limit:
         raise TextError(f"larger than {limit // 1024} KiB", name)
@@ -133,7 +133,7 @@ def composed(text: str) -> str:
 
 
 def mended(text: str) -> str:
-    """Undo what mail programs and word processors do to lines; each keeps its number.
+    """Undo the changes of mail programs and word processors; each line keeps its number.
 
     Quoting marks, typographic spaces, bullets, fences of Markdown and a mail's signature go, and
     wrapped license codes are whole again. This is for a text that cannot be read as it is.
@@ -171,12 +171,12 @@ def pem(text: str) -> str:
 
 
 def read_pem(path: Path, limit: int = MAX_TEXT_BYTES) -> str:
-    """The PEM blocks in a file, whatever the text around them is; raises TextError."""
+    """The PEM blocks in a file, without the text around them; raises TextError."""
     return pem(decode(read_bytes(path, limit), str(path), limit, "replace"))
 
 
 def _lines(text: str) -> str:
-    """The text with a line feed at the end of each line, whatever system wrote it."""
+    """The text with a line feed in place of each system's line ends."""
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 

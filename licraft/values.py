@@ -1,6 +1,6 @@
 """Reads the values that people write, alike in files, variables, options and orders.
 
-The text of a ValueError is what follows "expected" in a message: "a duration such as ...".
+The text of a ValueError follows "expected" in a message: "a duration such as ...".
 """
 
 from __future__ import annotations

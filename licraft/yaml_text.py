@@ -57,7 +57,7 @@ _CAUSES = (
     # It is not quoted, for it may be a secret: somebody gave the wrong file.
     (re.compile(r"\s*(\w)[^:]*$"), "this is no `key: value`: is it text around the file?"),
 )
-"""What a line that is no YAML looks like, and what is wrong with it."""
+"""Patterns of lines that are no YAML, each with the message for it."""
 
 
 class YamlFault(ValueError):
@@ -72,7 +72,7 @@ class YamlFault(ValueError):
 class Document:
     """Plain data (dict, list, str, int, float, bool, None), and the line of each key and item.
 
-    `text` is what was read: the given text, or the one that it was before it was changed. `numbers`
+    `text` is the given text, or its mended form if only that could be read. `numbers`
     has the text of each number that Python writes otherwise, as `2026.10`.
     """
 

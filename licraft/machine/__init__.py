@@ -1,6 +1,6 @@
-"""What a server and a client need of the machine that they run on.
+"""The machine's sockets, names, files and timers, for servers and clients.
 
-`waiting` knows what may be late when a machine starts, `listening` has its sockets, `look_ups` the
-addresses behind names, `certificates` reads TLS files, and `timers` lets an idle machine sleep.
-Begin reading at `waiting.when_there`.
+`waiting` waits for addresses and files at boot, `listening` opens sockets, `look_ups` resolves
+names, `certificates` reads TLS files, and `timers` lets an idle machine sleep. Begin reading at
+`waiting.when_there`.
 """

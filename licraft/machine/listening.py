@@ -1,4 +1,4 @@
-"""Sockets that listen at a configured address, and what is wrong with one that cannot be had."""
+"""Sockets that listen at a configured address, and the errors for an unusable address."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from licraft.machine.waiting import PATIENCE_S, NotThereYet
 log = logging.getLogger(__name__)
 
 _KEEPALIVE = {socket.TCP_KEEPIDLE: 30, socket.TCP_KEEPINTVL: 10, socket.TCP_KEEPCNT: 3}
-"""Ask after 30 s without a word, and then every 10 s; three questions without an answer end it."""
+"""Probe after 30 s of silence, then every 10 s; three unanswered probes end the connection."""
 _MISSING = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """Errors of an address that this machine does not have, or whose family it does not have."""
 

@@ -1,7 +1,7 @@
 """Keep the addresses of hosts that are given by name.
 
 When the first name server of a machine is down, each look-up takes five seconds or more. So
-look-ups have a time of their own, and addresses are kept: those that are known are used at once,
+look-ups have a time of their own, and addresses are kept: known addresses are used at once,
 while they are looked up again in the background. Look-ups run in daemon threads, for which a
 program's end does not wait.
 """

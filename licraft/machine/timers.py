@@ -1,6 +1,6 @@
 """Waits that end together, so that a process with nothing to do is woken once for all of them.
 
-On an idle machine to be woken costs a process more than most of what it does then.
+On an idle machine a wake-up costs a process more than the work that usually follows.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Waits for what a start needs and time can bring: an address, a port, a name, a file."""
+"""Waits at a start for an address, a port, a name or a file that is not there yet."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 RETRY_S = 1.0
 PATIENCE_S = 8.0
-"""How long a person at a terminal waits for what is as often a mistake as late."""
+"""How long a start at a terminal waits, where the cause is as often a mistake as a delay."""
 
 
 class NotThereYet(SettingsError):

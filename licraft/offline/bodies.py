@@ -80,6 +80,6 @@ class OfflineView(Struct, omit_defaults=True):
 
 
 class OfflineList(Struct):
-    """`GET /v1/offline`: what is used offline, the first to end first."""
+    """`GET /v1/offline`: the offline seats, the first to end first."""
 
     seats: list[OfflineView]

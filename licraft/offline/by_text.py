@@ -1,6 +1,6 @@
 """Seats for a machine that never has a network: short texts that people carry.
 
-1. The machine asks: which seats, for how long, who and where it is.
+1. The machine asks: which seats, for how long, for which user and machine.
 2. The pool answers: for how long, and the key to give them back. The request names the rest.
 3. To give them back early, the machine shows that key.
 
@@ -30,7 +30,7 @@ _NAMES = {_REQUEST: "a request", _ANSWER: "an answer", _RETURN: "for a return"}
 
 
 class Asked(Struct, array_like=True, frozen=True):
-    """What a machine asks for; `minutes` is 0 for as long as is usual.
+    """A machine's request; `minutes` is 0 for the default time.
 
     `id` and `machine` are bytes, which are shorter than texts.
     """
@@ -52,7 +52,7 @@ class Asked(Struct, array_like=True, frozen=True):
 
 
 class Answered(Struct, array_like=True, frozen=True):
-    """What the pool answers: for how many seconds from the request on, and what it adds."""
+    """The pool's answer: seconds from the request on, the key, and the version and options."""
 
     lasts_s: int
     key: bytes

@@ -11,7 +11,7 @@ import sys
 
 SEAT, ASKED, RETURNING, HELD = ".seat", ".asked", ".returning", ".held"
 
-# The variable that names the folder for what programs keep, and where that usually is.
+# The variable that names the folder for programs' state, and that folder's default.
 _PLACES = {
     "win32": ("LOCALAPPDATA", "~/AppData/Local"),
     "darwin": ("", "~/Library/Application Support"),

@@ -2,9 +2,9 @@
 
     EH2Q8 0KN4T 7XW1R
 
-The letters are those of Crockford's base32: there is no I, L, O or U, and who types one of the
-first three is understood. The last character of each group is its check. One character that is
-mistyped, two that changed places, or a group at a wrong place: the error names the group.
+The letters are those of Crockford's base32: there is no I, L, O or U, and a typed I or L is read as
+1, O as 0. The last character of each group is its check. One character that is mistyped, two that
+changed places, or a group at a wrong place: the error names the group.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The traits of this machine: by them a copy of its offline seats is told on another one.
+"""The traits of this machine, which keep a copy of its offline seats from working elsewhere.
 
 Most of them have to fit. So a docking station, a new network card, a new disk or another name does
 no harm, and a copy of the whole disk does not fit. Only short hashes leave the machine.
@@ -19,21 +19,21 @@ from pathlib import Path
 MAX_TRAITS = 16
 TRAIT_BYTES = 3
 _OF_A_KIND = 2
-"""So many disks and network cards count: a machine with a dozen is more than its disks."""
+"""The most disks, and network cards, that count: a dozen must not outweigh the other traits."""
 _ASK_S = 5.0
 
 Found = Iterator["tuple[str, bytes]"]
 
 
 def traits() -> list[str]:
-    """The hashes of what is found on this machine."""
+    """The hashes of this machine's traits."""
     found = {"win32": _on_windows, "darwin": _on_macos}.get(sys.platform, on_linux)()
     name = socket.gethostname().partition(".")[0].lower().encode()
     return hashed([("name", name), *found])
 
 
 def hashed(found: Iterable[tuple[str, bytes]]) -> list[str]:
-    """A short hash for each trait, of which nobody can say what it was."""
+    """A short hash for each trait, which does not reveal the trait."""
     made = [
         sha256(f"licraft {kind} ".encode() + value.strip(b" \0\n")).digest()[:TRAIT_BYTES].hex()
         for kind, value in found
@@ -48,7 +48,7 @@ def fits(taken_on: Collection[str], here: Collection[str]) -> bool:
 
 
 def on_linux(root: Path = Path("/")) -> Found:
-    """What everybody may read: the system's id, the board, disks and network cards inside."""
+    """The traits that any user may read: system id, board, built-in disks and network cards."""
     yield "system", _read(root / "etc/machine-id")
     yield "board", _read(root / "proc/device-tree/serial-number")
     sys_ = root / "sys"
@@ -58,7 +58,7 @@ def on_linux(root: Path = Path("/")) -> Found:
         *sys_.glob("block/sd*/device/vpd_pg80"),
     ]
     yield from _some("disk", [serial for serial in serials if _inside(serial.parent)])
-    # What a wireless card calls itself in a network may be made up; what it has here is not.
+    # A wireless card may use a random address in a network; this one is its own.
     wireless = sys_.glob("class/ieee80211/*/macaddress")
     wired = [
         card / "address"
@@ -71,13 +71,13 @@ def on_linux(root: Path = Path("/")) -> Found:
 
 
 def _some(kind: str, paths: Iterable[Path]) -> Found:
-    """A few of a kind, the same ones whatever the system calls them today."""
+    """A few traits of one kind, chosen independently of the devices' present names."""
     values = sorted({_read(path) for path in paths})
     return ((kind, value) for value in values[-_OF_A_KIND:])
 
 
 def _inside(device: Path) -> bool:
-    """Whether a device is no guest, as a docking station or a stick is."""
+    """Whether a device is built in, and not on USB as a docking station or a stick is."""
     return "/usb" not in str(device.resolve())
 
 

@@ -50,10 +50,10 @@ _LOCKED = (errno.EWOULDBLOCK, errno.EACCES, errno.EDEADLK)
 
 
 class SavedSeat(Struct, omit_defaults=True):
-    """What a file says: the ticket, and when it was asked for by this machine's time.
+    """The content of a file: the ticket, and when it was asked for by this machine's time.
 
     The seats are good from that moment on for as long as the ticket says: so they end here before
-    the pool has them back, whatever time the two clocks show. `moment` is the latest that was seen.
+    the pool has them back, even if the two clocks differ. `moment` is the latest that was seen.
     """
 
     ticket: Ticket
@@ -138,7 +138,7 @@ class SavedSeats:
         return self._machine
 
     def all(self) -> list[SeatHere]:
-        """All seats here, also those that cannot be used; what ended long ago is forgotten."""
+        """All seats here, also unusable ones; forgets seats that ended long ago."""
         found = [self.look(id) for id in self._ids(SEAT)]
         for seat in found:
             if seat.ours and seat.saved and seat.saved.left_s < -_FORGOTTEN_S:
@@ -171,7 +171,7 @@ class SavedSeats:
         return SeatHere(id, saved, hint=hint, old=not self.is_held(saved))
 
     def read(self, id: str, state: str = SEAT) -> SavedSeat:
-        """What a file says; raises TextError if it is damaged or gone."""
+        """Read a file; raises TextError if it is damaged or gone."""
         path = self.folder / f"{id}{state}"
         try:
             content, _, check = path.read_bytes().partition(b"\n")
@@ -214,7 +214,7 @@ class SavedSeats:
         return found
 
     def returned(self) -> list[SavedSeat]:
-        """What was given back here and may still be returned; forgets what is over."""
+        """The seats that were given back here, until their old end; forgets ended ones."""
         return [*self.returning(), *self._unless_over(RETURNED)]
 
     def returning(self) -> list[SavedSeat]:
@@ -304,7 +304,7 @@ class SavedSeats:
             (self.folder / f"{id}{RETURNING}").replace(self.folder / f"{id}{RETURNED}")
 
     def _ids(self, state: str) -> Iterable[str]:
-        """The ids of the files that are so far."""
+        """The ids of the files in a state."""
         try:
             names = os.listdir(self.folder)
         except OSError:

@@ -3,7 +3,7 @@
     OFF1.<base64url content>.<base64url signature>
 
 The content is JSON. The pool's private key signs it, and it holds a license code by which the
-vendor has licensed that key (see `licraft.client.proof`). Who has the text can read it.
+vendor has licensed that key (see `licraft.client.proof`). It is not encrypted.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _PARTS = re.compile(rf"{PREFIX}\.([A-Za-z0-9_-]+)\.([A-Za-z0-9_-]*)")
 
 
 class Ticket(Struct, omit_defaults=True, frozen=True):
-    """What the pool says of seats that are used offline; `taken` and `until` count since 1970.
+    """The pool's grant of offline seats; `taken` and `until` are seconds since 1970.
 
-    Who gives the seats back early, or keeps them for longer, shows the `key`.
+    A return or a renewal of the seats needs the `key`.
     """
 
     id: str
@@ -63,7 +63,7 @@ def pasted_ticket(text: str) -> str:
 
 
 def opened(text: str) -> tuple[Ticket, bytes, str]:
-    """A ticket, what was signed of it, and the signature; raises TextError for a damaged text.
+    """A ticket, its signed part and the signature; raises TextError for a damaged text.
 
     White space and line ends, which mail puts into long texts, do no harm.
     """

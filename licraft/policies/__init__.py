@@ -1,7 +1,7 @@
-"""Who may use which features: the rules of a site, and those of other products turned into them.
+"""A site's rules for the use of features, and their import from the files of other products.
 
-`policy` reads the rules and decides by them, `who` tells whom an expression means, and `effects`
-says what a policy would change. `doubts` and `unclear` find likely mistakes. `options_file` and
-`lsreserv` read the files of FlexNet, RLM and Sentinel; `imported` writes what they said as a
-policy. Nothing here reads a clock, a file or a socket.
+`policy` reads the rules and decides by them, `who` matches people against expressions, and
+`effects` finds the holders that a policy would refuse. `doubts` and `unclear` find likely mistakes.
+`options_file` and `lsreserv` read the files of FlexNet, RLM and Sentinel; `imported` writes the
+result as a policy. Nothing here reads a clock, a file or a socket.
 """

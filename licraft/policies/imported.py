@@ -1,4 +1,4 @@
-"""What an importer found in another product's file, and the policy that says the same."""
+"""The result of an import of another product's file, and the equivalent policy."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _SAID_OTHERWISE = frozenset({"yes", "no", "on", "off", "true", "false", "null", 
 
 
 class Verdict(Enum):
-    """What became of a line."""
+    """Whether a line was kept, was changed, or has no effect."""
 
     KEPT = "kept"
     CHANGED = "changed"
@@ -27,7 +27,7 @@ class Verdict(Enum):
 
 @dataclass(frozen=True)
 class ImportedLine:
-    """A line of the file, and what became of it; `why` says what is not as it was."""
+    """A line of the file, with its verdict; `why` explains a difference in meaning."""
 
     number: int
     text: str
@@ -52,7 +52,7 @@ class ImportedRule:
 
 @dataclass
 class Imported:
-    """What a file of another product says about who may use features."""
+    """The groups and rules from a file of another product, with a verdict for each line."""
 
     product: str
     groups: dict[str, list[str]] = field(default_factory=dict)
@@ -60,7 +60,7 @@ class Imported:
     lines: list[ImportedLine] = field(default_factory=list)
 
     def note(self, number: int, text: str, verdict: Verdict, why: str = "") -> None:
-        """Take note of what became of a line."""
+        """Record the verdict for a line."""
         self.lines.append(ImportedLine(number, text, verdict, why))
 
     def policy(self, number: int, source: str) -> str:

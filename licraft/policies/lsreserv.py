@@ -1,7 +1,7 @@
-"""Reads Sentinel's reservation files: who has seats to themselves, and who gets none.
+"""Reads Sentinel's reservation files, which keep seats for people or exclude them.
 
 A line is `feature[,version]:group:seats:members`. Its members have `seats` seats to themselves, or
-with 0 none at all; who stands behind `!` gets none either. Of several expressions that fit a person
+with 0 none at all; a member with `!` gets none either. Of several expressions that fit a person
 the first one of the line counts. A line that begins with `#` is a comment.
 """
 

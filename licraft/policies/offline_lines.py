@@ -1,7 +1,7 @@
-"""What the lines of an options file say of offline seats, as rules of a policy.
+"""Turns the lines of an options file about offline seats into rules of a policy.
 
-Several lines about one feature make its rules together: who may take seats along, for how long, and
-how many. Who is on a list for them shuts out all others, as with other lists.
+Several lines about one feature make its rules together: the people who may take seats along, the
+time, and the number. A list of included people shuts out all others, as other lists do.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class OfflineLines:
         self._features: dict[str, _Feature] = {}
 
     def list(self, rule: ImportedRule, *, included: bool) -> None:
-        """Take a line that says who may take seats along, or who may not."""
+        """Take a line that allows or forbids people to take seats along."""
         feature = self._feature(rule.features, rule.line)
         (feature.included if included else feature.excluded).append(rule)
 

@@ -69,7 +69,7 @@ _BOUNDS = {
     "ROAM_MAX_COUNT": "together",
     "MAX_OVERDRAFT": "overdraft",
 }
-"""Lines of a feature and a number, and what the number is."""
+"""Lines of a feature and a number, with the meaning of the number."""
 
 
 class _Line(NamedTuple):
@@ -80,7 +80,7 @@ class _Line(NamedTuple):
 
 @dataclass
 class _Reading:
-    """What was read so far."""
+    """The state of reading one options file."""
 
     found: Imported
     exact: bool
@@ -187,7 +187,7 @@ def read_options_file(
 
 
 def _survey(reading: _Reading, lines: Sequence[_Line]) -> None:
-    """Find what counts for the whole file, also for the lines before it."""
+    """Find the lines that count for the whole file, also for the lines before them."""
     groups, features = set[str](), set[str]()
     for line in lines:
         keyword, *words = line.words
@@ -209,7 +209,7 @@ def _survey(reading: _Reading, lines: Sequence[_Line]) -> None:
 
 
 def _lines(text: str, product: str) -> Iterator[_Line]:
-    """The lines that say something, with what belongs to them on the lines below."""
+    """The lines with content, each joined with its continuation lines."""
     begun, whole = 0, ""
     for number, line in enumerate(text.split("\n"), start=1):
         begun = begun if whole else number
@@ -398,10 +398,10 @@ _VERBS = {"INCLUDE": "allow", "EXCLUDE": "deny", "MAX": "limit", "RESERVE": "res
 
 
 def _limit(reading: _Reading, rule: ImportedRule, kind: str, seats: int) -> list[str]:
-    """Take a MAX line; returns what is to be said of it.
+    """Take a MAX line; returns remarks for the report.
 
-    One for all users is for each of them, but for those whom a line before names; a line for a user
-    behind it has no effect. So it is with groups.
+    A line for all users limits each user, except users that an earlier line names. A later line for
+    a user has no effect. The same holds for groups.
     """
     if (kind, rule.features) in reading.limited_for_all:
         return ["it is void", f"a line before is for all {kind}s"]
@@ -465,7 +465,7 @@ def _number(reading: _Reading, line: _Line, keyword: str) -> None:
 
 
 def _express(reading: _Reading, line: _Line) -> None:
-    """Take a line that says whether who waits for many seats may be overtaken."""
+    """Take a line that says whether a waiting request for many seats may be overtaken."""
     on, *features = line.words[1:]
     if on.upper() == "OFF" and features:
         rule = ImportedRule("overtake", features[0], EVERYONE, line.number, more=(("seats", 0),))
@@ -487,7 +487,7 @@ def _is_kind(kind: str) -> bool:
 
 
 def _people(reading: _Reading, kind: str, name: str) -> str | None:
-    """Whom a type and a name mean; None if there is no such group."""
+    """The policy's expression for a kind and a name; None if there is no such group."""
     if kind == "noproject":
         return "without project"
     if kind in _GROUPS:

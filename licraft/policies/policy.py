@@ -1,4 +1,4 @@
-"""The policy of a site: who may use which features, and how many seats.
+"""The policy of a site: rules for access to features, limits and reservations.
 
     number: 3
     groups:
@@ -20,8 +20,8 @@
       for: ann
       seats: 1
 
-Of the rules that allow or deny, the first one that fits decides, and whom none fits is not shut
-out. All limits that fit count. A rule that cannot be read has no effect, and is a fault of the
+Of the rules that allow or deny, the first one that fits decides; if none fits, the checkout is
+allowed. All limits that fit count. A rule that cannot be read has no effect, and is a fault of the
 policy; the others count. `licraft.policies.rule` has all that a rule can do.
 """
 
@@ -51,21 +51,21 @@ _COUNTED = ("limit", "reserve")
 _MAX_OVERDRAFT_PATTERNS = 100
 """Each server compares them with all features when it applies a command."""
 _INDEXED = 100
-"""So many rules about the same features are found by the names of people."""
+"""From this number on, rules about the same features are indexed by the names of people."""
 _MAX_TURNS = 1_000
-"""At so many times a policy is asked whether a feature opens: a refusal must not take long."""
+"""The most moments that `Policy.opens` tries: a refusal must not take long."""
 _KEYS = frozenset({"number", "date", "zone", "groups", "rules"})
 
 
 @dataclass(frozen=True)
 class Demand:
-    """What a checkout needs beside its seats, where limits or reservations concern it.
+    """The counts, limits and reservations that concern a checkout.
 
     It adds its seats to the counts `keys`. `limits` has the most that some of these may be.
     `reserved` has the reservations of the feature, in their order, with the seats of each; the last
-    is for those who have none. `version` is set for a program that needs a newer version than the
-    oldest that is licensed, and `newer` has the reservations for seats of such versions. If the
-    seats are to be proved, `proofs` says how many may be.
+    is for people without a reservation. `version` is set for a program that needs a newer version
+    than the oldest that is licensed, and `newer` has the reservations for seats of such versions.
+    If the seats are to be proved, `proofs` says how many may be.
     """
 
     keys: tuple[str, ...] = ()
@@ -168,7 +168,7 @@ class Policy:
         return self._first(_ACCESS, feature, person, at)
 
     def opens(self, feature: str, person: Person, at: datetime) -> datetime | None:
-        """When somebody may use a feature whom a rule denies it at a moment; None if never."""
+        """The first moment after `at` at which a denied person may use a feature; None if never."""
         if not self.timed:
             return None
         rules = self.by_feature(*_ACCESS).rules(feature)
@@ -208,7 +208,7 @@ class Policy:
 
     @cached_property
     def verbs(self) -> frozenset[str]:
-        """What its rules do."""
+        """The verbs of its rules."""
         return frozenset(rule.verb for rule in self.rules)
 
     @cached_property
@@ -230,9 +230,9 @@ class Policy:
     def demand(
         self, feature: str, person: Person, at: datetime, versions: int = 1
     ) -> Demand | None:
-        """What a checkout needs beside its seats; None if that is nothing.
+        """The limits and reservations that concern a checkout; None if there are none.
 
-        The feature has so many licensed `versions`.
+        `versions` is the number of the feature's licensed versions.
         Seats count also for a limit or a reservation that does not hold now: it may begin later.
         """
         keys: dict[str, None] = {}

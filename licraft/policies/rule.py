@@ -1,4 +1,4 @@
-"""One rule of a policy: what it does, for whom, and when.
+"""One rule of a policy: its verb, features, people and times.
 
 Of the rules with the same verb the first one that fits somebody counts; `allow` and `deny` are one
 verb in this. Of limits and reservations all that fit do.
@@ -19,7 +19,7 @@ MAX_SEATS = 1_000_000
 EACH = "each"
 """Stands for every licensed version."""
 USUAL_PLACE = 100
-"""The place in the queue of those for whom no rule has another one."""
+"""The priority in the queue for people without a rule `priority`."""
 MAX_PLACE = 999
 _MAX_SAID = 200
 _MAX_TIME_S = 366 * 86_400.0
@@ -29,11 +29,11 @@ _MAX_TIME_S = 366 * 86_400.0
 class Rule:
     """One rule; `line` is its place in the text.
 
-    `seats` is the number of a limit, a reservation or an overdraft; how many seats may be offline,
-    while `kept` ones stay; and for how many somebody may overtake who waits for more. A limit is
-    for `each` user, for each machine, or for all whom it fits together. `spared` are those whom it
-    does not fit. A reservation that `lends` lets others in, and has its people served first. It may
-    be for one `version`, or for so many seats of each.
+    `seats` is the size of a limit, a reservation or an overdraft. For `offline` it is the most
+    seats away, while `kept` ones stay. For `overtake` it is the most seats that an overtaking
+    request may ask for. A limit is for `each` user, for each machine, or for all its people
+    together. `spared` people are exempt. A reservation that `lends` lets others in, and has its
+    people served first. It may be for one `version`, or for so many seats of each.
     """
 
     line: int
@@ -145,7 +145,7 @@ _VERBS = {
 
 
 def read_rule(given: object, line: int, groups: Mapping[str, Who], zone: tzinfo) -> Rule:
-    """Read one rule; raises ValueError with what is wrong."""
+    """Read one rule; raises ValueError with the fault."""
     verbs = [name for name in _VERBS if name in given] if isinstance(given, dict) else []
     if not isinstance(given, dict) or len(verbs) != 1:
         *most, last = (f"`{name}:`" for name in _VERBS)

@@ -23,7 +23,7 @@ _DAY_MINUTES = 24 * 60
 _LAST_DAY = date(9999, 12, 1)
 _ONE_DAY = timedelta(days=1)
 _A_WEEK = 8
-"""The days on which a whole week ends that begins at some time of the first one."""
+"""A whole week that begins in the middle of a day touches eight days."""
 
 
 def moment(time_s: float) -> datetime:
@@ -93,7 +93,7 @@ def shown_days(weekdays: frozenset[int]) -> str:
 
 
 def read_times(given: Mapping[str, object], zone: tzinfo) -> Times:
-    """Read the keys of a rule that say when it counts; raises ValueError with what is wrong."""
+    """Read the keys of a rule that say when it counts; raises ValueError with the fault."""
     if not any(key in given for key in KEYS):
         return ALWAYS
     begins, ends = _day(given, "from", date.min), _day(given, "until", date.max)

@@ -1,4 +1,4 @@
-"""Whom an expression such as `ann, host ws12, group design` means.
+"""Matches people against an expression such as `ann, host ws12, group design`.
 
 Names are compared as `licraft.people` does. One behind `=` is meant exactly as it is written.
 
@@ -22,7 +22,7 @@ KINDS = ("user", "host", "address", "project", "app", "display")
 EVERYONE = "everyone"
 MAX_NAME = 128
 HINTS = 3
-"""The mistyped names in a policy for which `near` is asked."""
+"""The most mistyped names in a policy for which `near` suggests another."""
 _COMPARED = 5_000
 _SOME_ADDRESSES = re.compile(r"(\d+|\*)(\.(\d+|\*)){3}")
 
@@ -37,7 +37,7 @@ class UnknownGroup(ValueError):
 
 @dataclass(frozen=True)
 class Person:
-    """Who asks for a seat: what the program says, and the address from which it calls."""
+    """A person who asks for a seat: the names that the program reports, and its address."""
 
     user: str = ""
     host: str = ""
@@ -48,11 +48,11 @@ class Person:
 
     @cached_property
     def keys(self) -> frozenset[str]:
-        """All that an expression may call this person, but for patterns and networks."""
+        """The keys by which an expression can match this person, without patterns and networks."""
         return frozenset(self._keys())
 
     def names(self, kind: str) -> Iterator[str]:
-        """What the person is called in one way, without capital letters."""
+        """The person's names of one kind, such as `user`, in lower case."""
         name = getattr(self, kind).lower()
         if name:
             yield name
@@ -132,7 +132,7 @@ def is_address(name: str) -> bool:
 
 
 def read_who(text: str, groups: Mapping[str, Who]) -> Who:
-    """Read names with commas between them; raises ValueError with what is wrong."""
+    """Read names with commas between them; raises ValueError with the fault."""
     who = Who()
     for item in (item.strip() for item in text.split(",")):
         if item:

@@ -6,7 +6,7 @@ that implements it. Begin reading at `pysyncobj_engine`; `docs/engine.rst` expla
     turns                                 one turn: tick, sync, send
     guards, elections, membership         a SyncObj without PySyncObj's faults
     library                               PySyncObj's options, private names and callbacks
-    journal, snapshot, files              what is on disk
-    peer_transport, peer_connection,      what is said to other servers, and to which
+    journal, snapshot, files              the files on disk
+    peer_transport, peer_connection,      connections and messages to other servers
     listener, messages, address_book
 """

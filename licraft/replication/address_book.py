@@ -1,4 +1,4 @@
-"""The names and peer addresses of the pool's servers: who may connect, and where to dial.
+"""The names and peer addresses of the pool's servers, to admit them and to dial them.
 
 At first they are those of the configuration, then those of the log. A server that was away may
 lack that part of the log, perhaps because only a server that it does not know could send it. So
@@ -61,7 +61,7 @@ class AddressBook:
         return self._server in addresses and self._take(index, addresses)
 
     def told(self, server: str, address: str) -> bool:
-        """Note the address that a server tells of itself; returns whether it is news."""
+        """Note the address that a server tells of itself; returns whether it is new."""
         try:
             split_address(address)
         except SettingsError:

@@ -1,8 +1,8 @@
 """Notices that a server's data was copied since its last start, as from a backup.
 
 Then the server may have forgotten much: seats that are offline, a license, a policy. A file in the
-data directory has its own place on the disk as its content. It keeps that place when its folder is
-moved or gets another owner, and a copy has another one.
+data directory contains its own inode. The inode stays when the folder is moved or gets another
+owner; a copy has another one.
 """
 
 from __future__ import annotations

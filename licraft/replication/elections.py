@@ -83,7 +83,7 @@ class ElectionGuards(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
     def _may_stand(self) -> bool:
         """Return whether this server is a voter, and has applied all that it knows committed (M2).
 
-        Until then it may not know all who count in its election.
+        Until then it may not know all voters.
         """
         known = self.raftLastApplied >= self.raftCommitIndex
         return self._is_voter and (known or Guard.APPLIED_BEFORE_STANDING not in self._guards)

@@ -60,7 +60,7 @@ class MemberList:
 
 
 class MembershipState(Protocol):
-    """The part of the replicated state that says who the members are."""
+    """The part of the replicated state that lists the members."""
 
     @property
     def members_index(self) -> int:
@@ -81,7 +81,7 @@ class PoolData(MembershipState, Protocol):
 
     @property
     def pool_key(self) -> str:
-        """What belongs to this pool and to no other of its name; empty before it is formed."""
+        """The key that tells this pool from others of its name; empty before it is formed."""
         ...
 
     def dismissal(self, server: str, pool_key: str | None) -> str:
@@ -107,7 +107,7 @@ class EngineStatus:
     # When the certificates expire that are known here, by server, in seconds since 1970.
     certificate_ends_s: Mapping[str, float] = field(default_factory=dict)
     turned_away: str = ""  # why another server refuses this one, while none is connected
-    dismissed: str = ""  # why it can never take part with its data, whatever time brings
+    dismissed: str = ""  # why it can never take part with its data
     silent: Mapping[str, str] = field(default_factory=dict)  # why servers are not connected
 
 

@@ -73,7 +73,7 @@ class Disk(Protocol):
 
 
 class SystemDisk:
-    """The operating system's disk; `Disk` says what each call does."""
+    """The operating system's disk; `Disk` describes each call."""
 
     def read(self, path: Path) -> bytes:
         return path.read_bytes()
@@ -173,7 +173,7 @@ _OF_THE_DISK = frozenset(
 
 
 def data_error(path: Path, fault: OSError) -> DataError:
-    """Return the operating system's error as one that tells an administrator what to check."""
+    """Return the operating system's error with advice for an administrator."""
     reason = fault.strerror or str(fault)
     kind = DiskError if fault.errno in _OF_THE_DISK else DataError
     return kind(f"{path}: {reason}: check the disk, its free space and the permissions")

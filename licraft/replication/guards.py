@@ -1,6 +1,6 @@
 """PySyncObj 0.3.17 with a guard at each of its known faults.
 
-Nearly every override filters what goes into the inherited method or comes out of it: Raft itself
+Nearly every override filters the input or output of the inherited method: Raft itself
 stays PySyncObj's. `docs/engine.rst` explains the faults S1 to L11. `elections` and `membership`
 have the guards of their subjects.
 
@@ -45,7 +45,7 @@ WINDOW_BYTES = 4 * 1024 * 1024
 MAX_WAITING_BYTES = 64 * 1024 * 1024
 """A leader refuses commands while so much waits to be committed."""
 APPLY_S = 0.05
-"""So long a turn applies entries, and then lets the server answer; at least it applies one."""
+"""How long a turn applies entries before the server answers again; it applies at least one."""
 SWEEP_S = 1.0
 LONGEST_REST_S = 1.0
 """A tick is due at least this often: PySyncObj also takes snapshots by the clock."""
@@ -129,7 +129,7 @@ class GuardedSyncObj(MembershipGuards):
         # would be taken for one to a new request.
         self._SyncObj__commandsLocalCounter = rng.getrandbits(48)
 
-    # What the engine asks and orders.
+    # The engine's calls.
 
     @property
     def leads(self) -> bool:
@@ -301,7 +301,7 @@ class GuardedSyncObj(MembershipGuards):
     def _SyncObj__sendAppendEntries(self) -> None:
         """Send each follower the entries or the part of a snapshot that it lacks."""
         super()._SyncObj__sendAppendEntries()
-        # `_pause` took followers out, which ends the inherited loop over what they lack.
+        # `_pause` took followers out, which ends the inherited loop over their entries.
         self._SyncObj__connectedNodes |= self._paused
         self._paused.clear()
 

@@ -61,7 +61,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
 
     A sync has two ends, `begin_sync` and `end_sync`, so that another thread can do the disk's part
     while the log goes on in memory. If it fails, so does every later one: after a failed write or
-    sync nobody knows what is on the disk, and nothing may be acknowledged any more.
+    sync the content of the disk is unknown, and nothing may be acknowledged any more.
     """
 
     def __init__(self, directory: Path, pool: str, server: str, disk: Disk = SYSTEM_DISK) -> None:
@@ -99,7 +99,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
             raise data_error(self.path, fault) from fault
         self._durable_end = self._end
 
-    # What the engine uses.
+    # The engine's calls.
 
     @property
     def log_bytes(self) -> int:
@@ -166,7 +166,7 @@ class DurableJournal(Journal):  # type: ignore[misc]  # PySyncObj has no types
         for entry in entries:
             self.add(*entry)
 
-    # What PySyncObj uses (pysyncobj.journal.Journal).
+    # PySyncObj's calls (pysyncobj.journal.Journal).
 
     def add(self, command: bytes, idx: int, term: int) -> None:
         """Append an entry; raises InvariantBroken unless it follows the last one."""

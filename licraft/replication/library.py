@@ -1,4 +1,4 @@
-"""The joints with PySyncObj 0.3.17: its options, its private names, and the objects that it calls.
+"""The interface to PySyncObj 0.3.17: its options, private names, and the objects that it calls.
 
 The guards override and read private names of the library. So the version is pinned, each name is
 checked when a server starts, and `tests/contract/` holds the behavior that they rely on.
@@ -62,7 +62,7 @@ METHODS = (
     "_SyncObj__updateClusterConfiguration",
     "transferLeadership",
 )
-"""The methods of SyncObj that this room calls or overrides."""
+"""The methods of SyncObj that this package calls or overrides."""
 
 ATTRIBUTES = (
     "_idToMethod",
@@ -91,7 +91,7 @@ ATTRIBUTES = (
     "_SyncObj__transferInProgress",
     "_SyncObj__transport",
 )
-"""The attributes of a SyncObj that this room reads or sets."""
+"""The attributes of a SyncObj that this package reads or sets."""
 
 
 class Guard(enum.StrEnum):
@@ -134,7 +134,7 @@ class ReplicatedMachine(SyncObjConsumer):  # type: ignore[misc]  # PySyncObj has
     """The state machine as PySyncObj calls it, by exactly one replicated method (S12).
 
     PySyncObj numbers replicated methods by their rank in a sorted list: a second one could change
-    the meaning of the logs that exist. The command's own bytes say what to do.
+    the meaning of the logs that exist. The command's own bytes name its kind.
     """
 
     def __init__(self, machine: StateMachine) -> None:
@@ -233,8 +233,8 @@ def check_syncobj(node: SyncObj) -> None:
 def use_clock(clock: Callable[[], float]) -> None:
     """Have PySyncObj read `clock` (seconds), in the whole process.
 
-    Its own clock is CLOCK_MONOTONIC_RAW, which drifts from that of the event loop, or without a
-    word the wall clock, which steps, where it finds no C library.
+    Its own clock is CLOCK_MONOTONIC_RAW, which drifts from that of the event loop, or, where it
+    finds no C library, the wall clock, which can jump.
     """
     pysyncobj.syncobj.monotonicTime = clock
 

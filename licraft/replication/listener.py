@@ -2,7 +2,7 @@
 
 Anyone who reaches the port can open a connection and then say nothing. Each unfinished handshake
 holds some 100 KB and a descriptor. If there are too many, the oldest one is closed: a server of
-the pool is done within milliseconds, so only strangers grow old.
+the pool is done within milliseconds, so the oldest is a stranger's.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class PeerListener:
         task.add_done_callback(lambda ended: self._handshakes.pop(ended, None))
 
     async def _shake_hands(self, sock: socket.socket, caller: object) -> None:
-        """Do the TLS handshake of a connection; one that fails is closed without a word."""
+        """Do the TLS handshake of a connection; one that fails is closed without an answer."""
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
                 self._make,
@@ -93,7 +93,7 @@ class PeerListener:
             )
         except ssl.SSLCertVerificationError as fault:
             refusal = f"refused the certificate of {caller}: {fault.verify_message}"
-            # Whoever is refused comes again every second.
+            # A refused server dials again every second.
             log.log(logging.DEBUG if refusal == self._last_refusal else logging.WARNING, refusal)
             self._last_refusal = refusal
         except (OSError, TimeoutError):

@@ -1,6 +1,6 @@
 """Guards of membership: a pool's members change one at a time, by committed commands.
 
-The replicated state says who the members are. PySyncObj's own changes of members are pickled, and
+The replicated state lists the members. PySyncObj's own changes of members are pickled, and
 forgotten at a restart; it only asks here whether a leader may append a change. A change counts on
 each server when it has applied it. Four rules make any two majorities in use overlap:
 
@@ -10,7 +10,7 @@ each server when it has applied it. Four rules make any two majorities in use ov
     M3  After a restart the members are those of the snapshot and of the committed log.
     M4  The name of a server that was removed is never used again (`core.rules.membership`).
 
-`docs/engine.rst` shows what happens without them. A server that joins or leaves is a learner: it
+`docs/engine.rst` shows a failure without them. A server that joins or leaves is a learner: it
 gets the log and does not count. PySyncObj calls that a read-only node.
 """
 

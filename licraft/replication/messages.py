@@ -8,7 +8,7 @@ Beside PySyncObj's own fields a message carries `seq`, the number of the `append
 is or answers (S5), the `term` of an acknowledgement (S6), the identity and offset of a piece of a
 snapshot (S8), and the two messages of the pre-vote (L4). `docs/engine.rst` explains the numbers.
 
-A type's number and the order of its fields are what other releases read: neither ever changes.
+Other releases read a type's number and the order of its fields: neither ever changes.
 """
 
 from __future__ import annotations

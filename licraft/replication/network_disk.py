@@ -47,7 +47,7 @@ def is_written(file: Path) -> bool:
 
 
 def _look(file: Path) -> tuple[int, int, int] | None:
-    """Return what changes with each write; None without the file."""
+    """Return values that change with each write; None without the file."""
     try:
         # Opening it asks the file server; a name alone may be answered from memory.
         with file.open("rb") as opened:

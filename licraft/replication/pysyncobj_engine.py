@@ -1,7 +1,7 @@
 """The engine of a real pool: guarded PySyncObj, its files and its connections, on the event loop.
 
 Everything happens in turns. The messages and proposals that arrive in one iteration of the event
-loop are followed by one turn (`turns.Turns.take`): PySyncObj does what is due, the journal is
+loop are followed by one turn (`turns.Turns.take`): PySyncObj ticks, the journal is
 synced, and then this turn's messages leave. The disk works in a thread of its own, so that a slow
 one delays the log and not the server.
 """
@@ -56,7 +56,7 @@ log = logging.getLogger(__name__)
 FatalHandler = Callable[[BaseException], None]
 TICK_S = 0.02
 REST_S = 1.0
-"""A server looks at least this often at what is due; whatever changes that wakes it."""
+"""The longest time between two checks for due work; new work wakes a server earlier."""
 LEAST_S = 0.001
 """Timers are that coarse, and nothing is due before its time."""
 TRANSFER_S = 1.0
@@ -254,7 +254,7 @@ class PySyncObjEngine(Engine):
         self._beat()
 
     def _pool_key(self) -> str | None:
-        """Return what this server says in its hello of the pool that its data belongs to."""
+        """Return the key of the pool that this server's data belongs to, for its hello."""
         key = self._membership.pool_key if self._membership is not None else ""
         # PySyncObj begins each log with one entry of its own.
         is_new = self._node.end_index <= 1 and not self._config.joining
@@ -375,9 +375,9 @@ class PySyncObjEngine(Engine):
     # Turns.
 
     def _hear(self) -> None:
-        """Take a turn if anything follows from what a peer has sent, or is to be asked.
+        """Take a turn if a peer's message has made work; otherwise only send the answers.
 
-        That is seldom: most messages are heartbeats and their answers. An answer leaves at once.
+        Work is rare: most messages are heartbeats and their answers.
         """
         if self._scheduled or self._stopped is not None:
             return
@@ -452,7 +452,7 @@ class PySyncObjEngine(Engine):
             self._loop.call_soon(self._on_change)
             self._rest()
 
-    # What the SyncObj orders.
+    # Callbacks of the SyncObj.
 
     def _follow_members(self, members: MemberList) -> None:
         """Connect to the members that the log names now."""

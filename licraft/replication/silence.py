@@ -8,7 +8,7 @@ from collections.abc import Awaitable
 
 
 async def why_silent(connecting: Awaitable[tuple[asyncio.Transport, object]]) -> str:
-    """Tell a reason by what becomes of a connection to its peer port, which says nothing."""
+    """Connect to a server's peer port, send nothing, and return the outcome as a reason."""
     try:
         transport, _ = await connecting
     except ConnectionRefusedError:

@@ -1,9 +1,9 @@
-"""What tests need: a client without a pool, and whole pools in one process, in virtual time.
+"""For tests: a client without a pool, and whole pools in one process, in virtual time.
 
 A program that uses seats is tested with `FakeClient`, or with the pytest fixture `licraft_pool`.
 
-Begin with `InProcessPool`, inside of `run_virtual`. Its `log` decides what becomes of commands:
-`Fate` and the names beside it say what can. `ManualClock` is a clock that a test sets.
+Begin with `InProcessPool`, inside of `run_virtual`. Its `log` decides the fate of each command: see
+`Fate` and the names beside it. `ManualClock` is a clock that a test sets.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _ELSEWHERE = {"InProcessPool": "pool", "VirtualLoop": "loop", "run_virtual": "lo
 
 
 def __getattr__(name: str) -> object:
-    """Load what needs the server when it is asked for: `licraft-client` does not have it."""
+    """Import names that need the server on first use: `licraft-client` has no server."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     return getattr(import_module(f"{__name__}.{_ELSEWHERE.get(name, 'shared_log')}"), name)

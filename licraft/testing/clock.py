@@ -35,7 +35,7 @@ class ManualClock:
         return self._now_s + self.rate * (self._source() - self._begun + self._advanced_s)
 
     def true_s(self) -> float:
-        """Return true seconds, whatever the rate of this clock."""
+        """Return true seconds, independent of this clock's rate."""
         return self._source()
 
     def wall(self) -> float:

@@ -43,7 +43,7 @@ class DiskFault(enum.Enum):
 
     CUT = "cut"  # Nothing of the step, or of a write some of it; PowerCut.
     NO_SPACE = "no space"  # Nothing of the step; ENOSPC. A sync fails as for IO_ERROR.
-    IO_ERROR = "i/o error"  # EIO. A sync has lost what it should have kept, and never tries again.
+    IO_ERROR = "i/o error"  # EIO. A sync loses its bytes, and never tries again.
     SHORT = "short"  # A write takes a part only, at least a byte; else nothing unusual.
     LIE = "lie"  # A sync says yes and does nothing; else nothing unusual.
 
@@ -59,7 +59,7 @@ class Step(NamedTuple):
 class _File:
     """A file without its name: as processes see it, and as the platter has it.
 
-    Files only grow. So `platter` is what `cached` was at the last sync, unless that sync failed.
+    Files only grow. So `platter` is a copy of `cached` at the last sync, unless that sync failed.
     """
 
     def __init__(self) -> None:
@@ -87,7 +87,7 @@ class MemoryDisk:
         self._opened = 0
         self._down = False
 
-    # What a test does.
+    # Calls for tests.
 
     def crash(self) -> None:
         """End the process; the files stay as they are."""

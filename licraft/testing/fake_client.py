@@ -66,7 +66,7 @@ class FakeClient(Client):
         versions: Mapping[str, str] | None = None,
         options: Mapping[str, Mapping[str, str]] | None = None,
     ) -> None:
-        """`versions` and `options` are what seats say about the license, by feature."""
+        """`versions` and `options` are the license's values that seats report, by feature."""
         self._clock = ManualClock()
         super().__init__("http://fake.invalid", clock=self._clock.now)
         self._seats = None if seats is None else dict(seats)

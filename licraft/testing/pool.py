@@ -1,7 +1,7 @@
 """A pool of real license servers in one process, in virtual time.
 
 The servers are the product's own, each with its data directory. Only the engine between them and
-their clocks are replaced, so that a test decides what fails, and when.
+their clocks are replaced, so that a test chooses the faults and their times.
 """
 
 from __future__ import annotations

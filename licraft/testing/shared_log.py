@@ -1,8 +1,8 @@
 """One log for a whole pool in one process, and faults between its servers.
 
 It stands for a Raft engine that works: there is one log, its entries are committed, and a leader
-commits only with a majority. A test decides the rest: who leads, which servers reach each other,
-which one is paused or has crashed, how late each applies, and what becomes of each proposal.
+commits only with a majority. A test decides the rest: which server leads, which servers reach each
+other, which one is paused or has crashed, how late each applies, and the fate of each proposal.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ class Answer(enum.Enum):
 
 @dataclass(frozen=True, slots=True)
 class Fate:
-    """The fate of a proposal: when it is committed, if at all, and what its proposer is told."""
+    """The fate of a proposal: when it is committed, if at all, and its proposer's answer."""
 
     commits_after_s: tuple[float, ...] = (0.0,)
     answer: Answer = Answer.RESULT
 
     def __post_init__(self) -> None:
-        """Refuse what no engine does: NotExecuted is a promise."""
+        """Refuse a fate that no engine has: a command with NotExecuted is never committed."""
         if self.answer is Answer.REFUSED and self.commits_after_s:
             raise ValueError("a command that is refused is never committed")
 
@@ -163,7 +163,7 @@ class SharedLog:
             engine.nudge()
 
     def rewired(self) -> None:
-        """Find out anew who can commit: links, servers or pauses have changed."""
+        """Find out anew which servers can commit: links, servers or pauses have changed."""
         self._commits.clear()
 
     def linked(self, a: str, b: str) -> bool:
@@ -271,7 +271,7 @@ class ScriptedEngine(StoppableEngine):
             if not waiting.done():
                 waiting.set_exception(OutcomeUnknown("the engine was closed"))
 
-    # What a test may do.
+    # Actions for tests.
 
     def crash(self) -> None:
         """End as if killed: callers that wait for this engine wait for ever."""
@@ -293,7 +293,7 @@ class ScriptedEngine(StoppableEngine):
         self.nudge()
 
     def poll(self) -> bool:
-        """Find out who leads; returns whether that has changed for this server."""
+        """Look up the leader; returns whether that has changed for this server."""
         now = self._loop.time()
         view = self._view
         if self._hears():

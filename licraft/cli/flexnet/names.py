@@ -47,7 +47,7 @@ def version(text: str | None) -> str:
 def servers(hosts: Sequence[str], configured: Sequence[str]) -> list[str]:
     """The names of a pool's servers: those of their machines, or else the configured ones.
 
-    Readers tell servers apart by what stands before the first dot.
+    Readers tell servers apart by the part before the first dot.
     """
     labels = {name.lower().partition(".")[0] for name in hosts}
     usable = all(host(name) == name for name in hosts)

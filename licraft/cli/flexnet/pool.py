@@ -44,7 +44,7 @@ _LISTED = ("valid", "expired", "not_started")
 
 @dataclass(frozen=True)
 class Kept:
-    """What the pool itself keeps for somebody. For FlexNet all of it is in use."""
+    """Offline, reserved and booked seats. For FlexNet all of them are in use."""
 
     offline: list[OfflineView]
     rules: dict[str, list[RuleView]]
@@ -53,7 +53,7 @@ class Kept:
 
     @classmethod
     def ask(cls, client: Client, features: list[FeatureView]) -> Kept:
-        """Ask for what there is of these features."""
+        """Ask the pool for such seats, if these features have any."""
         return cls(
             client.offline() if any(f.commuters > f.booked for f in features) else [],
             {f.feature: client.rules(f.feature).rules for f in features if f.reserved},
@@ -89,7 +89,7 @@ class Figures:
     unlisted: frozenset[str]
     """The servers that have more checkouts than these."""
     waiting: list[QueuedView] = field(default_factory=list)
-    """Who waits for seats, in the order in which they are served."""
+    """The waiting requests, in the order in which they are served."""
     kept: Kept = field(default_factory=lambda: Kept([], {}, []))
 
     @classmethod
@@ -233,7 +233,7 @@ def _borrowed(seats: OfflineView, server: Server, now: datetime) -> Holder:
 
 
 def _whom(people: str) -> tuple[str, str]:
-    """Whom a reservation is for, in FlexNet's words; readers know only hosts and groups."""
+    """The people of a reservation, in FlexNet's words; readers know only hosts and groups."""
     kind, _, name = people.rpartition(" ")
     if kind == "host" and names.host(name) == name:
         return "HOST", name
@@ -241,7 +241,7 @@ def _whom(people: str) -> tuple[str, str]:
 
 
 def _waiting(client: Client, feature: str | None) -> list[QueuedView]:
-    """Who waits; nobody if the pool is of version 0.1, which does not tell."""
+    """The waiting requests; none if the pool is of version 0.1, which does not tell."""
     try:
         return client.queue(feature).waiting
     except Denied:

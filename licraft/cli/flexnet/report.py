@@ -1,7 +1,7 @@
 """The text of `lmstat`, line by line, from figures that somebody else has collected.
 
-Every space is there for a reader: do not tidy. Names are printed as they are given, so they come
-from `names`.
+Other programs parse this text, so every space matters. Names are printed as they are given, so they
+come from `names`.
 """
 
 from __future__ import annotations

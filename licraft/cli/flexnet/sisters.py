@@ -1,4 +1,4 @@
-"""The commands of `lmutil` beside `lmstat`, as far as a pool has what they are about."""
+"""The commands of `lmutil` beside `lmstat`, as far as they apply to a pool."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs `licraft top`: brings together what is seen, the keys, the signals and the screen."""
+"""Runs `licraft top`: connects the pool's state, the keys, the signals and the screen."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class _App:
                     self._changed.clear()
                     for task in tasks:
                         if task.done():
-                            task.result()  # Raises what has ended it.
+                            task.result()  # Raises the task's exception.
                     begun_s = time.monotonic()
                     columns, lines = self._terminal.size()
                     shown = picture(seen, self._view, columns, lines)

@@ -67,14 +67,14 @@ def holders_shown(seen: Seen, view: View) -> list[AuthorizationView]:
 
 
 def names_shown(seen: Seen, view: View) -> list[str]:
-    """What tells the lines of the table apart, for `View.press`."""
+    """The name or id of each line of the table, for `View.press`."""
     if view.feature:
         return [holder.id for holder in holders_shown(seen, view)]
     return [feature.feature for feature in features_shown(seen, view)]
 
 
 def picture(seen: Seen, view: View, columns: int, lines: int) -> list[Text]:
-    """At most `lines` lines: the state of the pool, a table, what happens, and the keys."""
+    """At most `lines` lines: the state of the pool, a table, the events, and the keys."""
     if view.help:
         return [Text(line) for line in [*_HELP.splitlines(), "", "Any key goes back"]][:lines]
     top = _top(seen, view)[: 3 if lines >= 8 else 1]
@@ -89,7 +89,7 @@ def picture(seen: Seen, view: View, columns: int, lines: int) -> list[Text]:
 
 
 def _top(seen: Seen, view: View) -> list[Text]:
-    """The state of the pool or of the open feature, and what is searched for."""
+    """The state of the pool or of the open feature, and the search text."""
     if seen.silent:
         first = Text(printable(seen.silent), style="bold red")
     else:
@@ -106,7 +106,7 @@ def _top(seen: Seen, view: View) -> list[Text]:
 
 
 def _about(name: str, seen: Seen) -> str:
-    """One feature in figures, and who waits for it."""
+    """One feature in figures, with the names of waiting users."""
     found = next((feature for feature in seen.features if feature.feature == name), None)
     if found is None:
         return f"{name}: no longer in the license"

@@ -1,4 +1,4 @@
-"""What is known of a pool at a moment, and in which order it is shown."""
+"""The last known state of a pool, and the orders in which its features are shown."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ class Seen:
     pool: PoolView
     features: list[FeatureView]
     holders: list[AuthorizationView] = field(default_factory=list)
-    """Who has seats of the feature `holders_of`, the longest first."""
+    """The checkouts of the feature `holders_of`, the oldest first."""
     holders_of: str = ""
     events: deque[PoolEvent] = field(default_factory=lambda: deque(maxlen=KEPT))
     """The latest events, the newest last."""
     denials: deque[PoolEvent] = field(default_factory=lambda: deque(maxlen=1000))
     waiting: dict[tuple[object, ...], PoolEvent] = field(default_factory=dict)
-    """The requests that were told to wait, and not to be over, by who asked for what."""
+    """The events of requests that still seem to wait, by client, feature and count."""
     silent: str = ""
     """Since when no server answers, and why; empty while one does."""
 
@@ -48,7 +48,7 @@ class Seen:
             self.waiting.pop(who, None)
 
     def waiters(self, seats: FeatureView) -> list[str]:
-        """Who waits for seats of a feature, those who came last first.
+        """The names of the users who wait for a feature, the newest first.
 
         A program that gave up tells nobody: no more are named than seats are waited for.
         """
@@ -81,4 +81,4 @@ ORDERS: dict[str, Callable[[FeatureView, Counter[str]], tuple[object, ...]]] = {
     "most denied": lambda seats, denied: (-denied[seats.feature], *_fullness(seats)),
     "name": lambda seats, _: (seats.feature,),
 }
-"""The orders of features, by what comes first."""
+"""The sort keys for features, by name."""

@@ -34,7 +34,7 @@ _KEY = re.compile(r"\x1b[\[O][0-9;]*[A-Za-z~]|.", re.DOTALL)
 
 
 def keys(typed: bytes) -> list[str]:
-    """The keys in what a terminal sends: their names, or the letter; others are left out."""
+    """The keys in a terminal's input: their names, or the letter; others are left out."""
     found = (_KEYS.get(key, key) for key in _KEY.findall(typed.decode(errors="ignore")))
     return [key for key in found if key in _KEYS.values() or key.isprintable()]
 

@@ -1,4 +1,4 @@
-"""What the user of `licraft top` has chosen to see, and how keys change that."""
+"""The choices of the user of `licraft top`, and how keys change them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class View:
     over: bool = False
 
     def press(self, key: str, lines: Sequence[str]) -> None:
-        """Do what a key says; `lines` are the names or ids that are shown, in their order."""
+        """Act on a key; `lines` are the names or ids that are shown, in their order."""
         if self.typing:
             self._type(key)
             return
@@ -58,7 +58,7 @@ class View:
                 self._move(step, lines)
 
     def line(self, lines: Sequence[str]) -> str:
-        """What is chosen of these lines: the first one unless another was; empty without lines."""
+        """The chosen one of these lines, by default the first; empty without lines."""
         return self.chosen if self.chosen in lines else next(iter(lines), "")
 
     def _move(self, step: int, lines: Sequence[str]) -> None:

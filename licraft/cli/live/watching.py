@@ -1,4 +1,4 @@
-"""Keeps what `licraft top` shows true: asks the pool again and again, and follows its events."""
+"""Keeps `licraft top` up to date: polls the pool, and follows its events."""
 
 from __future__ import annotations
 

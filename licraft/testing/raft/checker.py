@@ -1,9 +1,9 @@
 """The checker of simulated engines: raises SafetyBroken as soon as Raft breaks a promise.
 
-It sees what each server appends, sends and applies, and what the proposers are told, when that
-happens. It holds the servers to Raft's five properties (election safety, leader append-only, log
-matching, leader completeness, state machine safety), to majorities that overlap while members
-change, and to the contract of `propose`.
+It sees each entry that a server appends or applies, each message, and each answer to a proposer. It
+holds the servers to Raft's five properties (election safety, leader append-only, log matching,
+leader completeness, state machine safety), to majorities that overlap while members change, and to
+the contract of `propose`.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NO_COMMAND = b"\x01"
 
 
 class SafetyBroken(AssertionError):
-    """Something happened that must never happen; the message says what."""
+    """Something happened that must never happen; the message names it."""
 
 
 class Committed(NamedTuple):
@@ -240,7 +240,7 @@ class Checker:
         self._vote(server, term, server)
 
     def _vote(self, server: str, term: int, candidate: str) -> None:
-        """A server has one vote a term, whatever happens to it."""
+        """A server has one vote a term, also across crashes."""
         known = self._votes.setdefault((server, term), candidate)
         if known != candidate:
             raise self.broken(f"{server} votes for {known} and {candidate} in term {term}")

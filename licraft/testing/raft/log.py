@@ -1,6 +1,6 @@
 """A pool's log in virtual time that is Raft itself, in the place of a `SharedLog`.
 
-Nothing here decides what is committed: the simulated engines do, over connections and disks that
+The simulated engines commit the entries, over connections and disks that
 fail, in the virtual time of the event loop.
 """
 
@@ -174,7 +174,7 @@ class RaftLog:
         """Take a server out of the list: it is not started again."""
         self.servers = tuple(other for other in self.servers if other != server)
 
-    # What a test may ask.
+    # Queries for tests.
 
     @property
     def index(self) -> int:
@@ -224,7 +224,7 @@ class RaftLog:
         votes = sum(self.linked(leader, n) and not self.engines[n].paused for n in self.engines)
         return 2 * votes > len(self.servers)
 
-    # What a test may do.
+    # Actions for tests.
 
     def isolate(self, *group: str) -> None:
         """Let nothing pass between the servers of `group` and the others."""
@@ -409,13 +409,13 @@ class RaftEngine(StoppableEngine):
         process.at_work(partial(process.transfer, server))
 
     async def close(self) -> None:
-        """Stop in an orderly way, and finish what the disk has begun."""
+        """Stop in an orderly way, and finish the disk's open writes."""
         self._closed = True
         if self.process.alive:
             self.process.finish()
         self._end()
 
-    # What a test may do.
+    # Actions for tests.
 
     def crash(self) -> None:
         """End as if killed: callers that wait for this engine wait for ever."""

@@ -1,8 +1,8 @@
 """The network between simulated engines: connections that come and go.
 
-A connection is like one of TCP. What one side sends arrives in order or not at all, a partition
-delays it as long as the connection lasts, and the two ends learn of its end at different times, or
-never. All chance comes from one seeded source, in an order that depends on nothing else.
+A connection is like one of TCP. Frames arrive in order or not at all, a partition delays them as
+long as the connection lasts, and the two ends learn of its end at different times, or never. All
+chance comes from one seeded source, in an order that depends on nothing else.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ class Network:
         self._links: dict[tuple[str, str], Link] = {}
         self._waiting: dict[tuple[str, str], list[tuple[Link, list[Frame]]]] = {}
 
-    # What processes do.
+    # Calls of processes.
 
     def dial(self, process: EngineProcess, server: str, wanted: Callable[[], bool]) -> None:
         """Connect to `server`, and try again after each failure and each end while `wanted`."""
@@ -202,7 +202,7 @@ class Network:
         self.blocked.add(way)
 
     def unblock(self, way: tuple[str, str]) -> None:
-        """Let frames pass again, and soon those that were sent meanwhile."""
+        """Let frames pass again, and soon the frames that were held up."""
         if way in self.blocked:
             self.blocked.discard(way)
             delay_s = self._rng.uniform(0.0, RETRANSMISSION_S)

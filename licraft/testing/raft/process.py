@@ -1,6 +1,6 @@
 """The engine of one simulated server: one process, driven in virtual time.
 
-It does what `PySyncObjEngine` does with asyncio, threads and sockets, and takes the same turns.
+It takes the same turns as `PySyncObjEngine`, without asyncio, threads and sockets.
 The checker sees all that a turn has changed before any message of that turn leaves.
 """
 
@@ -40,7 +40,7 @@ from licraft.testing.raft.world import Host, World
 
 LEAST_S = 1e-6
 REST_S = 0.2
-"""It looks this often at what is due; a real server knows when it has to."""
+"""The time between two checks for due work; a real server computes that time."""
 DEFAULTS = EngineConfig(POOL, "", {}, DIRECTORY)
 WORK_STEPS = 8
 """About how many steps of the disk a sync or a snapshot takes."""
@@ -102,7 +102,7 @@ class EngineProcess:
         self._beat()
 
     def _restore(self) -> None:
-        """Build the engine from what is on the disk, and restore the state."""
+        """Build the engine from its files, and restore the state."""
         world, conditions = self.world, self.world.conditions
         self.journal = WatchedJournal(self.name, world.checker, self.host.disk)
         world.checker.started(
@@ -176,7 +176,7 @@ class EngineProcess:
         return self.world.clock()
 
     def at_work(self, action: Callable[[], None]) -> None:
-        """Do `action` as this process, when it is not paused; the dead do nothing.
+        """Do `action` as this process, when it is not paused, unless it has ended.
 
         A cut of the power, and an error of a disk that may fail, end the process. Any other
         exception ends the simulation.
@@ -355,7 +355,7 @@ class EngineProcess:
         self.world.checker.applied(self.name, entry, self.node.raftCurrentTerm)
 
     def _observe(self) -> None:
-        """Show the checker what this turn has changed."""
+        """Show the checker this turn's changes."""
         node = self.node
         self.machine.catch_up(node.raftLastApplied)
         if self.journal.truncated:
@@ -375,7 +375,7 @@ class EngineProcess:
     def _elected(self) -> None:
         """Note that this server leads a new term."""
 
-    # Who may connect, as in `PeerTransport`.
+    # Admission of peers, as in `PeerTransport`.
 
     @property
     def founders(self) -> tuple[str, ...]:
@@ -394,7 +394,7 @@ class EngineProcess:
             self._follow_addresses()
 
     def _follow_addresses(self) -> None:
-        """Dial the servers that are new in the list, and part with those that are gone."""
+        """Dial the servers that are new in the list, and disconnect removed ones."""
         if not self._listens:
             return
         others, node_of = self._addresses.others, type(self.node.selfNode)
