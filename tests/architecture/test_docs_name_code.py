@@ -6,15 +6,14 @@ from functools import cache
 from pathlib import Path
 
 import pytest
-from simulation.client_mutations import OF_CLIENTS, OF_THE_TABLE
-from simulation.mutation import Mutation
-from simulation.mutations import OF_SERVERS
+from click.testing import CliRunner
+from simulation.planted import MUTATIONS
 from simulation.scenarios import SCENARIOS
-from simulation.site_mutations import OF_THE_SITE
+from simulation.suite import main
 
 ROOT = Path(__file__).resolve().parents[2]
 _FUNCTION = ast.FunctionDef | ast.AsyncFunctionDef
-PAGES = [*sorted((ROOT / "docs").glob("*.rst")), *sorted((ROOT / "tests").rglob("README.rst"))]
+PAGES = [*sorted((ROOT / "docs").glob("*.rst")), *sorted((ROOT / "tests").rglob("*.rst"))]
 _NAMED = re.compile(r"``((?:licraft|tests|benchmarks|config|docs)/[\w/.-]*)(?:::([\w.]+))?``")
 
 
@@ -50,12 +49,17 @@ def test_names_are_found_where_they_are():
     assert "found" not in here
 
 
-def test_the_page_of_correctness_has_every_planted_fault():
+def test_the_command_on_the_page_of_correctness_prints_every_planted_fault():
     page = (ROOT / "docs" / "correctness.rst").read_text(encoding="utf-8")
-    planted = [*OF_SERVERS, *OF_THE_TABLE, *OF_CLIENTS, *OF_THE_SITE]
-    told = [(m.name, _noticed_by(m)) for m in planted]
-    assert re.findall(r"   \* - ([^`\n]+)\n     - (.*(?:scenario|seeds))\n", page) == told
-    assert len(told) >= 25
+    assert "make simulate ARGS=--planted" in page
+    done = CliRunner().invoke(main, ["--planted"])
+    assert done.exit_code == 0, done.output
+    rows = [re.split("  +", line) for line in done.output.splitlines()[1:]]
+    assert len(rows) >= 25
+    for mutation, (name, noticed) in zip(MUTATIONS, rows, strict=True):
+        assert name == mutation.name
+        assert noticed.startswith(f"{mutation.seeds} seeds") == bool(mutation.seeds)
+        assert noticed.endswith("its scenario") == bool(mutation.scenario)
 
 
 def test_the_page_of_correctness_names_every_scenario_and_checker():
@@ -65,8 +69,3 @@ def test_the_page_of_correctness_names_every_scenario_and_checker():
     checkers = (ROOT / "tests" / "simulation" / "checkers").glob("*.py")
     for name in sorted({path.stem for path in checkers} - {"__init__", "all", "entry"}):
         assert re.search(rf"``(checkers/)?{name}``", page), name
-
-
-def _noticed_by(mutation: Mutation) -> str:
-    seeds = f"{mutation.seeds} seeds" if mutation.seeds else ""
-    return ", ".join(filter(None, (seeds, mutation.scenario and "its scenario")))

@@ -20,6 +20,7 @@ from typing import Any
 
 import click
 
+from simulation import planted
 from simulation.run import Outcome, try_plan
 from simulation.scenarios import SCENARIOS, chosen
 from simulation.shrink import shrunk
@@ -99,6 +100,7 @@ class Seeds(click.ParamType):
 @click.option("--trace", is_flag=True, help="Print the whole story of each seed.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Where stories of failures go.")
 @click.option("--shrink", is_flag=True, help="Look for a smaller plan that fails as well.")
+@click.option("--planted", "faults", is_flag=True, help="List the planted faults; run no seed.")
 def main(
     seeds: range,
     minutes: float | None,
@@ -108,8 +110,12 @@ def main(
     trace: bool,
     keep: Path | None,
     shrink: bool,
+    faults: bool,
 ):
     """Simulate whole pools of license servers under faults, one for each seed."""
+    if faults:
+        click.echo(planted.table())
+        return
     begun_s = time.monotonic()
     until_s = begun_s + 60 * minutes if minutes is not None else float("inf")
     runs: list[Run] = []

@@ -10,14 +10,11 @@ from functools import partial
 import pytest
 
 from licraft.errors import InvariantBroken
-from simulation.client_mutations import OF_CLIENTS, OF_THE_TABLE
 from simulation.mutation import mutated
-from simulation.mutations import OF_SERVERS
+from simulation.planted import MUTATIONS
 from simulation.run import plan, run_plan
-from simulation.site_mutations import OF_THE_SITE
 
 FIRST = 7
-MUTATIONS = [*OF_SERVERS, *OF_THE_TABLE, *OF_CLIENTS, *OF_THE_SITE]
 BY_SEEDS = [m for m in MUTATIONS if m.seeds]
 BY_SCENARIO = [m for m in MUTATIONS if m.scenario]
 
