@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "claims.rst").read_text(encoding="utf-8")
+PAGE = (ROOT / "tests" / "claims.rst").read_text(encoding="utf-8")
 _NAMED = re.compile(r"``(tests/[\w/.]+\.py)(?:::(\w+))?``")
 _ROW = re.compile(r"^   \* - (.+?)\n(.*?)(?=^   \* - |^\S|\Z)", re.MULTILINE | re.DOTALL)
 _NUMBER = re.compile(r"([RB])(\d+)[a-z]?(?:-[RB]?(\d+))?")

@@ -1,4 +1,4 @@
-"""The claims, one by one, through the public interface of real servers: see docs/claims.rst."""
+"""The claims, one by one, through the public interface of real servers: see tests/claims.rst."""
 
 import time
 
