@@ -1,7 +1,7 @@
-# A pool of three license servers, as `licraft init pool` configures it: docs/packages.rst has the steps.
+# License servers in containers: docs/packages.rst has the steps.
 #
-# All on one machine this is a pool to try. For one that may lose a machine, copy this folder to three,
-# and start one service on each: docker compose up -d alpha
+# alpha, beta and gamma are a pool to try on one machine, as `licraft init pool` configures it.
+# `server` is the one server of a machine: `licraft deploy` gives it its files, and starts it.
 
 x-server: &server
   image: licraft
@@ -17,6 +17,11 @@ x-server: &server
   healthcheck: {test: [CMD, ready], interval: 30s, timeout: 10s, start_period: 60s}
 
 services:
+  server:
+    <<: *server
+    profiles: [machine]
+    container_name: licraft
+    volumes: ["server:/var/lib/licraft", "/etc/licraft:/run/secrets:ro,z"]
   alpha:
     <<: *server
     volumes: ["alpha:/var/lib/licraft"]
@@ -54,7 +59,7 @@ services:
       - client.token
       - pool.secret
 
-volumes: {alpha: {}, beta: {}, gamma: {}}
+volumes: {server: {}, alpha: {}, beta: {}, gamma: {}}
 
 secrets:
   alpha.yaml: {file: pool/alpha.yaml}

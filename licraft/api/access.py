@@ -35,6 +35,8 @@ class Tokens:
 
     admin: frozenset[str] = field(repr=False)
     client: frozenset[str] = field(repr=False)
+    old: frozenset[str] = field(default=frozenset(), repr=False)
+    """Those of both kinds that are about to be forgotten."""
 
     def __post_init__(self) -> None:
         for token in self.admin | self.client:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from licraft.api.access import Access
@@ -58,14 +58,17 @@ class App:
         page: Page,
         proxies: Sequence[Network] = (),
         own_machine: OwnMachine | None = None,
+        by_token: Callable[[Endpoint, bytes | None], Endpoint] = lambda endpoint, _: endpoint,
     ) -> None:
         """`proxies` are trusted to tell the address of a client.
 
-        `own_machine` looks at all requests to a pool without access tokens.
+        `own_machine` looks at all requests to a pool without access tokens. `by_token` chooses the
+        endpoint that answers an allowed caller, by its Authorization header.
         """
         self._page = page
         self._proxies = proxies
         self._own_machine = own_machine
+        self._by_token = by_token
         self._paths: dict[str, _Methods] = {}
         for endpoint in endpoints:
             methods = self._paths.setdefault(endpoint.call.path, {})
@@ -123,7 +126,7 @@ class App:
                 parameters[parameter.name] = headers[name].decode("latin-1")
         forwarded = bool(self._proxies) and FORWARDED_FOR in headers
         return Asked(
-            endpoint,
+            self._by_token(endpoint, authorization),
             parameters,
             request.query,
             authorization,

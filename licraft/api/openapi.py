@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from licraft import __version__, wire
-from licraft.api import booking_calls, offline_calls, saved_calls
+from licraft.api import booking_calls, credentials, offline_calls, saved_calls
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
 from licraft.api.calls import CALLS, CLIENT_CALLS, Health
@@ -233,6 +233,7 @@ EXAMPLES: dict[str, Any] = {
     **offline_calls.EXAMPLES,
     **booking_calls.EXAMPLES,
     **saved_calls.EXAMPLES,
+    **credentials.EXAMPLES,
     "Readiness": {"ready": True, "state": "serving", "detail": ""},
 }
 
@@ -240,7 +241,7 @@ EXAMPLES: dict[str, Any] = {
 def describe() -> dict[str, Any]:
     """The OpenAPI 3.1 document."""
     kinds = [wire.Problem, Health]
-    calls = (*CALLS, OPENAPI)
+    calls = (*CALLS, credentials.CredentialsInUse().call(), OPENAPI)
     for call in calls:
         kinds += [kind for kind in (call.request, *call.answers.values()) if _is_struct(kind)]
     unique = list(dict.fromkeys(kinds))

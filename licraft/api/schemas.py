@@ -227,6 +227,15 @@ _OWN = {
     "RuleList.number": "The number of the policy; 0 if none is installed",
     "RuleList.total": "How many rules concern the feature",
     "QueueList.waiting": "The first 1,000 of those who wait",
+    "Credentials.tokens": "The access tokens that the server accepts",
+    "Credentials.certificates": "The fingerprint of each file, by its key in the configuration",
+    "Credentials.faults": "The files that the last reload could not use, a sentence each",
+    "TokenView.role": "admin or client",
+    "TokenView.fingerprint": "The first 8 digits of the token's SHA-256",
+    "TokenView.old": "Whether a newer token stands first in its file",
+    "TokenView.since": "Since when the server notes the uses of an old token",
+    "TokenView.uses": "The last use from each address, the latest first",
+    "TokenUse.address": "The address that the token came from",
 }
 
 

@@ -11,12 +11,14 @@ import socket
 import ssl
 from collections.abc import Iterable, Sequence
 from email.utils import formatdate
+from functools import partial
 from pathlib import Path
 from typing import cast
 
 from licraft.api.access import AccessControl, Tokens
 from licraft.api.app import App
 from licraft.api.calls import CALLS
+from licraft.api.credentials import CredentialsInUse
 from licraft.api.endpoint import Endpoint
 from licraft.api.openapi import OPENAPI
 from licraft.api.own_machine import OwnMachine
@@ -63,10 +65,15 @@ class ApiServer:
         self._context: ssl.SSLContext | None = None
         self._limits = limits or ConnectionLimits()
         self._access = AccessControl(tokens)
-        endpoints = [Endpoint(call, server, self._access) for call in (*CALLS, OPENAPI)]
+        self.credentials = CredentialsInUse()
+        self.credentials.accept(tokens)
+        make = partial(Endpoint, server=server, access=self._access)
+        endpoints = [make(call) for call in (*CALLS, self.credentials.call(), OPENAPI)]
         page = Page(lambda: [member.url for member in server.pool().servers])
         own_machine = OwnMachine(urls, proxies) if tokens is None else None
-        app = App(endpoints, page, proxies, own_machine)
+        app = App(
+            endpoints, page, proxies, own_machine, partial(self.credentials.endpoint, make=make)
+        )
         self._shared = SharedState(app, self._limits, server.settle)
         self._listening: list[socket.socket] = []
         self._shared_port: list[socket.socket] = []
@@ -83,6 +90,7 @@ class ApiServer:
     def accept(self, tokens: Tokens | None) -> None:
         """Go by other access tokens from now on."""
         self._access.accept(tokens)
+        self.credentials.accept(tokens)
         self._shared.heads.clear()  # They were allowed by the tokens of before.
 
     async def start(self) -> None:

@@ -51,6 +51,9 @@ COMMANDS = {
     "vendor": "Make keys, license codes and license files (vendor).",
     "notify": "Send a test to the people whom a server tells of trouble.",
     "init": "Write the files of a new pool.",
+    "deploy": "Give the servers their files from the pool's folder.",
+    "renew": "Renew the pool's certificates, and give them to its servers.",
+    "token": "Change an access token, and see who still uses the old one.",
     "run": "Run one license server in the foreground.",
     "demo": "Try licraft: run a whole pool on this machine.",
 }

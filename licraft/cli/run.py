@@ -14,6 +14,7 @@ import resource
 import signal
 import socket
 import sys
+import time
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -24,6 +25,7 @@ import uvloop
 from licraft.api.access import Tokens
 from licraft.api.server import ApiServer
 from licraft.cli.common.output import at_terminal
+from licraft.cli.common.server_processes import run_command
 from licraft.cli.common.types import Count
 from licraft.cli.processes import Sibling, further_servers, supervise
 from licraft.configuration.loading import load_settings, variables_in
@@ -32,8 +34,11 @@ from licraft.configuration.secret_files import open_secrets, tokens_to_guess
 from licraft.configuration.settings import MAX_SERVERS, Settings
 from licraft.errors import LicenseError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
+from licraft.machine.certificates import Expiries, read_pem
 from licraft.machine.waiting import PATIENCE_S, NotThereYet, when_there
+from licraft.monitoring.credentials import fingerprint
 from licraft.replication.files import JOURNAL_NAME
+from licraft.replication.peer_transport import PeerCredentials
 from licraft.server.license.license_keeper import LicenseKeeper
 from licraft.server.lifecycle import RunningServer, start_server
 from licraft.texts import read_text, tokens
@@ -43,6 +48,7 @@ log = logging.getLogger("licraft")
 _SWITCH_S = 0.0005
 _LOOK_S = 0.1
 _LATE_S = 1.0
+_EXPIRY_S = 600.0
 _FEW_FILES = 4096
 _SERVING = ("serving", "recovering", "draining")
 """The states in which a server answers clients: it renews seats, even if it grants none."""
@@ -68,7 +74,7 @@ def run(config: Path, processes: int) -> None:
     Ctrl-C or SIGTERM stops it: it hands its unused seats and leadership over first, and
     grants again at once when it is started again. SIGHUP makes it read the files again that
     its configuration names: licenses, access tokens and certificates, and vendor keys, also
-    those that were added to `vendor_keys`.
+    those that were added to `vendor_keys`. SIGUSR2 makes it start anew in the same process.
 
     \b
     licraft run --config pool/alpha.yaml
@@ -88,18 +94,29 @@ def run(config: Path, processes: int) -> None:
         sibling = supervise(settings, processes, notify)
         settings = sibling.settings
         start_logging(settings, settings.server)
-    uvloop.run(serve(config, settings, sibling))
+    if uvloop.run(serve(config, settings, sibling)):
+        for number in (signal.SIGHUP, signal.SIGUSR2):
+            signal.signal(number, signal.SIG_IGN)  # Until the new server listens to them.
+        os.execv(sys.executable, run_command(config))
 
 
-async def serve(config: Path, settings: Settings, sibling: Sibling | None = None) -> None:
+async def serve(config: Path, settings: Settings, sibling: Sibling | None = None) -> bool:
     """Run a server until a signal ends it; raises the error that keeps it from starting.
 
     `config` is the file of its `settings`. A `sibling` has other servers beside it on its machine.
+    Returns whether the server is to start anew.
     """
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
+    signals: set[int] = set()
+
+    def end(number: int) -> None:
+        signals.add(number)
+        stop.set()
+
+    # The settings of a sibling come from the process that runs them all.
+    for number in (signal.SIGTERM, signal.SIGINT, *(() if sibling else (signal.SIGUSR2,))):
+        loop.add_signal_handler(number, end, number)
     # A starting server may have read some files hours ago: it can wait for an address.
     changed = asyncio.Event()
     loop.add_signal_handler(signal.SIGHUP, changed.set)
@@ -109,13 +126,16 @@ async def serve(config: Path, settings: Settings, sibling: Sibling | None = None
     if not starting.done():
         starting.cancel()
         await asyncio.wait([starting])
-        return
+        return signals == {signal.SIGUSR2}
     running, api = starting.result()
     licenses = Licenses(config, settings.vendor_keys, running.server.keeper)
-    tasks = {loop.create_task(licenses.read_late_keys())}
+    expiries = Expiries()
+    note_certificate(settings, running, api, expiries)
+    note_peer_certificates(settings, api, expiries)
+    tasks = {loop.create_task(licenses.read_late_keys()), loop.create_task(tell_of(expiries))}
 
     def read_again() -> None:
-        tasks.add(loop.create_task(reread(settings, running, api, licenses)))
+        tasks.add(loop.create_task(reread(settings, running, api, licenses, expiries)))
 
     loop.add_signal_handler(signal.SIGHUP, read_again)
     if changed.is_set():
@@ -135,6 +155,7 @@ async def serve(config: Path, settings: Settings, sibling: Sibling | None = None
         await running.stop()
         await api.stop()
     log.info("%s has stopped", settings.server)
+    return signals == {signal.SIGUSR2}
 
 
 def _state_after(
@@ -172,12 +193,12 @@ async def start(
             urls=[entry.api for entry in settings.servers],
             proxies=settings.api.proxies,
         )
+        api.credentials.server = settings.server
         await running.server.know_rules()  # Meanwhile programs turn to the other servers.
         await when_there(api.start)
     except BaseException:
         await running.stop()
         raise
-    note_certificate(running, api)
     note_tokens(running, accepted)
     note_doubts(settings, running)
     log.info("%s serves on %s:%d", settings.server, host, api.port)
@@ -185,32 +206,66 @@ async def start(
 
 
 async def reread(
-    settings: Settings, running: RunningServer, api: ApiServer, licenses: Licenses
+    settings: Settings,
+    running: RunningServer,
+    api: ApiServer,
+    licenses: Licenses,
+    expiries: Expiries,
 ) -> None:
     """Read again what may change while a server runs; what is faulty stays as it was."""
     log.info("SIGHUP: reading license_file, vendor_keys, tokens and certificates again")
-    note_doubts(settings, running)
     licenses.reread()
+    faults = []
+    try:
+        await api.read_certificate()
+        note_certificate(settings, running, api, expiries)
+    except SettingsError as fault:
+        faults.append(f"the certificate for programs stays as it was: {fault}")
     try:
         tokens = read_tokens(settings)
         api.accept(tokens)
         note_tokens(running, tokens)
     except SettingsError as fault:
-        log.error("the access tokens stay as they were: %s", fault)
-    try:
-        await api.read_certificate()
-        note_certificate(running, api)
-    except SettingsError as fault:
-        log.error("the certificate for programs stays as it was: %s", fault)
+        faults.append(f"the access tokens stay as they were: {fault}")
     try:
         running.read_certificates()
+        note_peer_certificates(settings, api, expiries)
     except SettingsError as fault:
-        log.error("the certificates of peers stay as they were: %s", fault)
+        faults.append(f"the certificates of peers stay as they were: {fault}")
+    for text in faults:
+        log.error("%s", text)
+    api.credentials.faults = faults
+    note_doubts(settings, running, faults)
+    expiries.tell(time.time())
 
 
-def note_certificate(running: RunningServer, api: ApiServer) -> None:
-    """Have `licraft status` warn before the certificate expires that programs see."""
-    running.server.note_certificate("the certificate in `api.tls`", api.certificate_ends_s)
+def note_certificate(
+    settings: Settings, running: RunningServer, api: ApiServer, expiries: Expiries
+) -> None:
+    """Note the certificate that programs see, for the log, `licraft status` and `deploy`."""
+    if tls := settings.api.tls:
+        running.server.note_certificate("the certificate in `api.tls`", api.certificate_ends_s)
+        expiries.note(f"the certificate in `api.tls` ({tls.cert})", api.certificate_ends_s)
+        text = read_pem("api.tls", "cert", tls.cert)
+        api.credentials.certificates["api.tls.cert"] = fingerprint(text)
+
+
+def note_peer_certificates(settings: Settings, api: ApiServer, expiries: Expiries) -> None:
+    """Note the certificates by which servers meet, for the log and `licraft deploy`."""
+    if tls := settings.peer_tls:
+        own_s, authority_s = PeerCredentials(tls.ca, tls.cert, tls.key).ends_s()
+        expiries.note(f"this server's peer certificate ({tls.cert})", own_s)
+        expiries.note(f"the authority in `peer_tls.ca` ({tls.ca})", authority_s)
+        for key, path in (("cert", tls.cert), ("ca", tls.ca)):
+            text = read_pem("peer_tls", key, path)
+            api.credentials.certificates[f"peer_tls.{key}"] = fingerprint(text)
+
+
+async def tell_of(expiries: Expiries) -> None:
+    """Have the log name the certificates whose end comes near."""
+    while True:
+        expiries.tell(time.time())
+        await asyncio.sleep(_EXPIRY_S)
 
 
 def note_tokens(running: RunningServer, tokens: Tokens | None) -> None:
@@ -218,8 +273,11 @@ def note_tokens(running: RunningServer, tokens: Tokens | None) -> None:
     running.server.note_tokens(tokens.admin | tokens.client if tokens else ())
 
 
-def note_doubts(settings: Settings, running: RunningServer) -> None:
-    """Have the log and `licraft status` warn of likely mistakes, and of secrets that are none."""
+def note_doubts(settings: Settings, running: RunningServer, faults: Sequence[str] = ()) -> None:
+    """Have the log and `licraft status` warn of likely mistakes, and of secrets that are none.
+
+    `licraft status` also shows the `faults` of a reload.
+    """
     found = [*warnings(settings), *open_secrets(settings), *tokens_to_guess(settings)]
     if running.copied:
         found.append(
@@ -227,7 +285,7 @@ def note_doubts(settings: Settings, running: RunningServer) -> None:
             f" {settings.server} has forgotten seats that are offline, and may lack the latest"
             " license and policy"
         )
-    running.server.note_files(found)
+    running.server.note_files([*faults, *found])
     for text in found:
         log.warning("%s", text)
 
@@ -335,20 +393,20 @@ def read_tokens(settings: Settings) -> Tokens | None:
     if odd:
         raise SettingsError("tokens", odd)
     admin, client = _tokens_in("admin", files.admin), _tokens_in("client", files.client)
-    if admin & client:
+    if set(admin) & set(client):
         problem = (
             f"{files.admin} and {files.client} hold the same token, so every program could change"
-            " the pool: `openssl rand -hex 32` makes another one"
+            " the pool: empty one of them, and `licraft token new` makes another token"
         )
         raise SettingsError("tokens", [problem])
-    return Tokens(admin=admin, client=client)
+    return Tokens(frozenset(admin), frozenset(client), old=frozenset([*admin[1:], *client[1:]]))
 
 
-def _tokens_in(key: str, path: Path) -> frozenset[str]:
-    """The tokens in a file, one a line, so that programs can change from the old to the new one."""
+def _tokens_in(key: str, path: Path) -> list[str]:
+    """The tokens in a file, the newest first, so that programs can change from one to the next."""
     source = f"tokens.{key}"
     try:
-        found = frozenset(tokens(read_text(path), str(path)))
+        found = list(dict.fromkeys(tokens(read_text(path), str(path))))
     except TextError as fault:
         problem = f"{fault}; `licraft init` makes one"
         if isinstance(fault.__cause__, FileNotFoundError):

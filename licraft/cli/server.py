@@ -23,6 +23,7 @@ from licraft.configuration.pool_files import (
     write_https,
     write_joining,
 )
+from licraft.configuration.pool_folder import REMOVED, put_aside
 from licraft.errors import PoolUnavailable
 from licraft.wire import ServerAnswer, ServerView
 
@@ -98,7 +99,7 @@ def certificate(name: str, directory: Path) -> None:
     """Make a certificate for https, for the server NAME.
 
     It is for `api.tls` in the configuration, and good for 820 days: Macs accept no longer ones. A
-    month before its end `licraft status` says so. Then repeat this command.
+    month before its end `licraft status` says so. Then `licraft renew` renews it.
 
     \b
     licraft server certificate alpha --dir pool
@@ -112,8 +113,14 @@ def certificate(name: str, directory: Path) -> None:
 @click.option(
     "--wait/--no-wait", default=True, help="Wait until the server is removed; default: wait."
 )
+@click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path, file_okay=False, exists=True),
+    help="The folder that `licraft init` wrote: the server's files go to `removed` in it.",
+)
 @pool_options
-def remove(pool: PoolOptions, name: str, wait: bool) -> None:
+def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None) -> None:
     """Have the server NAME leave the running pool (administrator).
 
     From now on it grants nothing, and its clients turn to the other servers. Its seats
@@ -121,10 +128,14 @@ def remove(pool: PoolOptions, name: str, wait: bool) -> None:
     the server is removed: the others refuse its certificate, and its process can be stopped.
 
     \b
-    licraft server remove delta
+    licraft server remove delta --dir pool
     """
+    if directory and pool.token is None and (directory / "admin.token").exists():
+        pool.token = read_token(directory / "admin.token")
     with pool.client() as client:
         answer = client.remove_server(name)
+        if directory and (moved := put_aside(directory, name)):
+            say(f"moved {', '.join(moved)} to {directory / REMOVED}")
         state = answer.state
         if wait:
             state = _watch(client, answer, lambda s: s.state == "removed", quiet=pool.as_json).state
@@ -257,7 +268,7 @@ def _steps(
     directory: Path, planned: PlannedServer, look: str, others: Sequence[str]
 ) -> Iterator[Step]:
     """What is left to do when the pool has accepted a new server."""
-    yield from start_servers(directory, [planned])
+    yield from start_servers(directory, [planned], named=True)
     yield (
         f"Wait until {planned.name} has the pool's log. Until then its state is `joining`:",
         [look],

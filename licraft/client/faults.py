@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
+import time
 from collections.abc import Iterator
 
 from licraft.client.connection import Broken
@@ -15,12 +16,15 @@ _UNKNOWN_AUTHORITY = frozenset({2, 18, 19, 20, 21})
 _NOT_TLS = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "HTTP_REQUEST"})
 
 
-def in_words(error: BaseException) -> str:
-    """What is wrong and what to do, or else the error's own text on one line."""
+def in_words(error: BaseException, trusted: ssl.SSLContext | None = None, name: str = "") -> str:
+    """What is wrong and what to do, or else the error's own text on one line.
+
+    `trusted` has the authorities that the program was given, in the file `name`.
+    """
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLCertVerificationError):
             if cause.verify_code == _EXPIRED:
-                return "the server's certificate has expired: renew it there"
+                return _expired(trusted, name or "the context `verify`")
             if cause.verify_code == _NOT_YET_VALID:
                 return "the server's certificate is not valid yet: compare the clocks"
             if cause.verify_code in _UNKNOWN_AUTHORITY:
@@ -37,6 +41,19 @@ def in_words(error: BaseException) -> str:
     if isinstance(error, OSError) and error.errno:
         return os.strerror(error.errno)
     return text
+
+
+def _expired(trusted: ssl.SSLContext | None, name: str) -> str:
+    """Name the certificate that has expired: OpenSSL has one code for both sides."""
+    authorities = trusted.get_ca_certs() if trusted is not None else []
+    ends_s = [ssl.cert_time_to_seconds(str(authority["notAfter"])) for authority in authorities]
+    past_s = [end_s for end_s in ends_s if end_s <= time.time()]
+    if not past_s:
+        return "the server's certificate has expired: renew it there"
+    day = time.strftime("%Y-%m-%d", time.gmtime(max(past_s)))
+    if past_s != ends_s:
+        return f"the server's certificate has expired, or an authority in {name} has, on {day}"
+    return f"the authority in {name} has expired on {day}: get the pool's new ca.crt"
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import math
+import os
 import ssl
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Union
@@ -114,6 +116,9 @@ class Transport:
         # Reading the system's certificate authorities takes long, so it is left to the first
         # request to an https URL.
         self._context = None if verify is None else tls_context(verify)
+        self._given = verify is not None
+        self._file = os.path.abspath(verify) if isinstance(verify, (str, os.PathLike)) else ""
+        self._read_s = _changed_s(self._file)
 
     def begin_anew(self) -> None:
         """Forget all connections: they belong to an event loop that is not used any more."""
@@ -208,7 +213,8 @@ class Transport:
                 connection = await connect(self._names, url, context, connect_s)
             # RuntimeError: threads for look-ups are refused while the interpreter ends.
             except (OSError, RuntimeError, ValueError) as error:
-                detail = _said(error, "cannot connect")
+                trusted = self._context if self._given else None
+                detail = _said(error, "cannot connect", trusted, self._file)
                 return NoAnswer(url, sent_at, detail, may_have_arrived=False)
             self._wires.add(url, connection.wire)
         if gate is not None and not gate.enter(url):
@@ -230,6 +236,10 @@ class Transport:
     def _tls(self) -> ssl.SSLContext:
         if self._context is None:
             self._context = tls_context(None)
+        elif (changed_s := _changed_s(self._file)) not in (0.0, self._read_s):
+            # A program may run for longer than its authority lasts: a new file counts.
+            with suppress(InvalidRequest):
+                self._read_s, self._context = changed_s, tls_context(self._file)
         return self._context
 
     async def close(self) -> None:
@@ -295,7 +305,17 @@ def tls_context(verify: Verify) -> ssl.SSLContext:
     return context
 
 
-def _said(error: Exception, otherwise: str) -> str:
+def _changed_s(path: str) -> float:
+    """When a regular file was last changed; 0 if there is none."""
+    with suppress(OSError):
+        if os.path.isfile(path):
+            return os.stat(path).st_ctime
+    return 0.0
+
+
+def _said(
+    error: Exception, otherwise: str, trusted: ssl.SSLContext | None = None, name: str = ""
+) -> str:
     """The error in words, with what failed in front."""
-    text = in_words(error)
+    text = in_words(error, trusted, name)
     return f"{otherwise}: {text}" if text else otherwise

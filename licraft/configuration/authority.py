@@ -7,6 +7,7 @@ certificate. Keys are EC P-256; everything is PEM text.
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
@@ -33,7 +34,30 @@ class Certificate:
 def make_authority(pool: str, now: datetime) -> Certificate:
     """Make the authority of a pool."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = _name(f"licraft pool {pool}")
+    return _authority(_name(f"licraft pool {pool}"), key, now)
+
+
+def prolong(authority: Certificate, now: datetime) -> str:
+    """A new certificate for an authority. Its name and key stay, so old and new ones fit."""
+    certificate, key = _loaded(authority)
+    return _authority(certificate.subject, key, now).cert
+
+
+def signing(authorities: str, key: str) -> Certificate:
+    """Of some authorities the one with this key; raises ValueError."""
+    public = _private(key).public_key()
+    for certificate in x509.load_pem_x509_certificates(authorities.encode()):
+        if certificate.public_key() == public:
+            return Certificate(as_pem(certificate), key)
+    raise ValueError("ca.key does not belong to ca.crt")
+
+
+def as_pem(certificate: x509.Certificate) -> str:
+    """A certificate as text."""
+    return certificate.public_bytes(serialization.Encoding.PEM).decode("ascii")
+
+
+def _authority(name: x509.Name, key: ec.EllipticCurvePrivateKey, now: datetime) -> Certificate:
     builder = (
         _builder(name, name, key.public_key(), now, now + VALIDITY)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
@@ -43,16 +67,19 @@ def make_authority(pool: str, now: datetime) -> Certificate:
 
 
 def issue(
-    authority: Certificate, server: str, host: str, now: datetime, *, https: bool = False
+    authority: Certificate,
+    server: str,
+    host: str,
+    now: datetime,
+    *,
+    https: bool = False,
+    also: Sequence[x509.GeneralName] = (),
 ) -> Certificate:
-    """Issue the certificate of a server, which is reached at `host`.
+    """Issue the certificate of a server, which is reached at `host`, and `also` by other names.
 
     One for `https` is for programs and browsers alone: other servers do not accept it.
     """
-    issuer = x509.load_pem_x509_certificate(authority.cert.encode("ascii"))
-    issuer_key = serialization.load_pem_private_key(authority.key.encode("ascii"), password=None)
-    if not isinstance(issuer_key, ec.EllipticCurvePrivateKey):
-        raise ValueError("the authority's key is not an EC key")
+    issuer, issuer_key = _loaded(authority)
     key = ec.generate_private_key(ec.SECP256R1())
     purposes = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
     names, until = [x509.DNSName(server), _address(host)], now + VALIDITY
@@ -63,13 +90,27 @@ def issue(
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_usage(signs_certificates=False), critical=True)
         .add_extension(x509.ExtendedKeyUsage(purposes), critical=False)
-        .add_extension(x509.SubjectAlternativeName(dict.fromkeys(names)), critical=False)
+        .add_extension(x509.SubjectAlternativeName(dict.fromkeys([*names, *also])), critical=False)
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key()),
             critical=False,
         )
     )
     return _signed(builder, key, issuer_key)
+
+
+def _loaded(authority: Certificate) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    return x509.load_pem_x509_certificate(authority.cert.encode("ascii")), _private(authority.key)
+
+
+def _private(text: str) -> ec.EllipticCurvePrivateKey:
+    try:
+        key = serialization.load_pem_private_key(text.encode("ascii"), password=None)
+    except TypeError:
+        raise ValueError("the authority's key is encrypted") from None
+    if not isinstance(key, ec.EllipticCurvePrivateKey):
+        raise ValueError("the authority's key is not an EC key")
+    return key
 
 
 def _builder(
@@ -127,4 +168,4 @@ def _signed(
         pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
     certificate = builder.sign(signer, hashes.SHA256())
-    return Certificate(certificate.public_bytes(pem).decode("ascii"), private.decode("ascii"))
+    return Certificate(as_pem(certificate), private.decode("ascii"))

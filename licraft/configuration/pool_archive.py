@@ -117,6 +117,10 @@ def write_folder(archive: PoolArchive, folder: Path, servers: Sequence[ListedSer
             text = f"{text.rstrip()}\n\npool_secret: {SECRET}\n"
         files[name] = text.encode()
     left_out = sorted(offered & files.keys())
+    # Without this, `licraft deploy` would start the servers that were removed.
+    for name in set(archive.configurations()) - {server.name for server in servers}:
+        if f"{name}.crt" in files:
+            files[f"{name}.yaml.removed"] = files.pop(f"{name}.yaml")
     with needs_empty(folder):
         for name in files.keys() - offered:
             mode = _PRIVATE if name in archive.private else _OPEN

@@ -17,7 +17,7 @@ from datetime import datetime
 from pathlib import Path
 
 from licraft.configuration.addresses import HostPort, is_loopback, parse_address
-from licraft.configuration.authority import Certificate, issue, make_authority
+from licraft.configuration.authority import Certificate, issue, make_authority, signing
 from licraft.configuration.loading import load_settings, parse_settings
 from licraft.configuration.units import unit_of
 from licraft.errors import SettingsError, TextError
@@ -184,7 +184,7 @@ def write_joining(
             str(directory),
             [f"found {written[0]}, and nothing is overwritten: move {new.name}'s files away"],
         )
-    with _authority(directory) as authority:
+    with authority_in(directory) as authority:
         files = [*_identity(authority, new, now), *units, PoolFile(names[2], config)]
         (directory / _data_dir(new)).mkdir(parents=True, mode=0o700, exist_ok=True)
         for file in files:
@@ -193,10 +193,10 @@ def write_joining(
 
 
 @contextmanager
-def _authority(directory: Path) -> Iterator[Certificate]:
+def authority_in(directory: Path) -> Iterator[Certificate]:
     """Get a pool's authority, to write files beside it; raises SettingsError if that fails."""
     try:
-        yield Certificate(read_pem(directory / "ca.crt"), read_pem(directory / "ca.key"))
+        yield signing(read_pem(directory / "ca.crt"), read_pem(directory / "ca.key"))
     except (OSError, TextError, ValueError) as fault:
         reason = f"{fault.filename}: {fault.strerror}" if isinstance(fault, OSError) else str(fault)
         raise SettingsError(
@@ -211,7 +211,7 @@ def write_https(directory: Path, server: str, now: datetime) -> list[Path]:
     `directory` has the server's configuration and the pool's authority; raises SettingsError.
     """
     host = url(load_settings(directory / f"{server}.yaml", {}).own.api).host
-    with _authority(directory) as authority:
+    with authority_in(directory) as authority:
         certificate = issue(authority, server, host, now, https=True)
         files = [
             PoolFile(f"{server}-https.crt", certificate.cert),

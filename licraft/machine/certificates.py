@@ -6,10 +6,13 @@ renewed one needs a new context, which counts for the connections that are made 
 
 from __future__ import annotations
 
+import logging
 import os
 import ssl
 import tempfile
 from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 
 from cryptography import x509
@@ -18,7 +21,11 @@ from licraft import texts
 from licraft.errors import SettingsError, TextError
 from licraft.machine.waiting import PATIENCE_S, NotThereYet
 
+log = logging.getLogger(__name__)
+
 MAX_PEM_BYTES = 1024 * 1024
+_NOTICE_DAYS = (0, 1, 7, 14, 30)
+_DAY_S = 86_400
 
 
 def load_pair(context: ssl.SSLContext, source: str, cert: Path, key: Path) -> None:
@@ -77,6 +84,19 @@ def load_authorities(context: ssl.SSLContext, source: str, ca: Path) -> None:
         raise SettingsError(source, [f"ca {ca} cannot be used: {fault}"]) from fault
 
 
+def refusal(dialing: ssl.SSLContext, accepting: ssl.SSLContext) -> str:
+    """Why two servers with these contexts would not accept each other; empty if they would."""
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    sides = dialing.wrap_bio(back, there), accepting.wrap_bio(there, back, server_side=True)
+    try:
+        for side in 3 * sides:
+            with suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except ssl.SSLError as fault:
+        return str(getattr(fault, "verify_message", fault))
+    return ""
+
+
 def read_pem(source: str, key: str, path: Path) -> str:
     """Read the text of a certificate's or a key's file; raises SettingsError, NotThereYet.
 
@@ -106,3 +126,30 @@ def certificates_in(text: str) -> list[x509.Certificate]:
 def last_end_s(certificates: Iterable[x509.Certificate]) -> float | None:
     """When the last of these certificates expires, in seconds since 1970; None without any."""
     return max((c.not_valid_after_utc.timestamp() for c in certificates), default=None)
+
+
+class Expiries:
+    """Names a server's certificates in its log: 30, 14, 7 and 1 days before their end, and then."""
+
+    def __init__(self) -> None:
+        self._ends_s: dict[str, float] = {}
+        self._told: dict[str, int] = {}
+
+    def note(self, what: str, ends_s: float | None) -> None:
+        """Note the end of a certificate that was just read: it is told anew."""
+        if ends_s is not None:
+            self._ends_s[what] = ends_s
+            self._told.pop(what, None)
+
+    def tell(self, now_s: float) -> None:
+        """Log each certificate whose end has come nearer."""
+        for what, ends_s in self._ends_s.items():
+            days = next((days for days in _NOTICE_DAYS if ends_s - now_s <= days * _DAY_S), None)
+            if days is None or days == self._told.get(what):
+                continue
+            self._told[what] = days
+            day = datetime.fromtimestamp(ends_s, UTC).date()
+            if days:
+                log.warning("%s expires on %s: `licraft renew` makes a new one", what, day)
+            else:
+                log.error("%s has expired on %s: `licraft renew` makes a new one", what, day)

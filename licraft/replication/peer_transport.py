@@ -19,6 +19,9 @@ import ssl
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from weakref import WeakSet
+
+from cryptography.x509 import SubjectKeyIdentifier
 
 from licraft.errors import PeerUnreachable, SettingsError
 from licraft.machine.certificates import (
@@ -27,6 +30,7 @@ from licraft.machine.certificates import (
     load_authorities,
     load_pair,
     read_pem,
+    refusal,
 )
 from licraft.machine.look_ups import Names
 from licraft.machine.timers import until_next
@@ -46,6 +50,8 @@ SILENCE_S = 2.0
 PING_S = 0.5
 ALONE_CHECK_S = 3.0
 RETRY_S = (0.1, 1.0)
+ANEW_S = 1.0
+"""From one connection that is made anew for new certificates to the next."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +72,17 @@ class PeerCredentials:
         load_authorities(context, "peer_tls", self.ca)
         load_pair(context, "peer_tls", self.cert, self.key)
         return context
+
+    def check(self) -> None:
+        """Raise SettingsError if servers with this CA would refuse this certificate."""
+        if reason := refusal(self.context(), self.context(accepts=True)):
+            raise SettingsError("peer_tls", [f"ca {self.ca} refuses cert {self.cert}: {reason}"])
+
+    def read(self) -> tuple[str, set[bytes]]:
+        """The text of the certificate, and the keys of the authorities; raises SettingsError."""
+        authorities = certificates_in(read_pem("peer_tls", "ca", self.ca))
+        keys = {SubjectKeyIdentifier.from_public_key(ca.public_key()).digest for ca in authorities}
+        return read_pem("peer_tls", "cert", self.cert), keys
 
     def ends_s(self) -> tuple[float | None, float | None]:
         """When the certificate expires, and its authority, in seconds since 1970.
@@ -127,7 +144,12 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         # In the order in which they came.
         self._strangers: dict[PeerConnection, None] = {}
         self._listener = PeerListener(lambda: PeerConnection(self, None), CONNECT_S)
-        self.read_certificates()
+        self._certificate = ""
+        self._authorities: set[bytes] = set()
+        self._outdated: dict[PeerConnection, bool] = {}
+        """The connections of earlier certificates, and whether their authority is withdrawn."""
+        self._checked: WeakSet[PeerConnection] = WeakSet()
+        self._renewing: asyncio.Task[None] | None = None
         self._watching: list[asyncio.Task[None]] = []
         self._dials: dict[str, asyncio.Task[None]] = {}
         self._last_warning = ""
@@ -135,6 +157,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self._dismissals: dict[str, str] = {}
         self._started = False
         self._stopping = False
+        self.read_certificates()
 
     async def start(self, listen: str) -> None:
         """Listen, and dial the servers that this one has to dial; raises SettingsError."""
@@ -154,15 +177,26 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self._follow_addresses()
 
     def read_certificates(self) -> None:
-        """Read this server's certificate and the pool's CA, for connections from now on.
+        """Read this server's certificate and the pool's CA, and connect anew if they have changed.
 
-        Raises SettingsError, and goes on with those of before.
+        Raises SettingsError, and goes on with those of before. So it does if a running server gets
+        a certificate that its own CA refuses.
         """
         tls = self._credentials
-        if tls is not None:
-            accepting, dialing, ends_s = tls.context(accepts=True), tls.context(), tls.ends_s()
-            self._listener.tls, self._dialing = accepting, dialing
-            self._certificate_ends_s, self.authority_ends_s = ends_s
+        if tls is None:
+            return
+        accepting, dialing, ends_s = tls.context(accepts=True), tls.context(), tls.ends_s()
+        certificate, authorities = tls.read()
+        withdrawn = bool(self._authorities - authorities)
+        if self._started and (withdrawn or certificate != self._certificate):
+            tls.check()
+            for connection in self._connections.values():
+                self._outdated[connection] = withdrawn or self._outdated.get(connection, False)
+            if self._renewing is None or self._renewing.done():
+                self._renewing = asyncio.get_running_loop().create_task(self._connect_anew())
+        self._listener.tls, self._dialing = accepting, dialing
+        self._certificate, self._authorities = certificate, authorities
+        self._certificate_ends_s, self.authority_ends_s = ends_s
 
     # What it knows of the others.
 
@@ -270,7 +304,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self.setOnNodeDisconnectedCallback(None)
         self.on_activity = _ignore
         self._listener.close()
-        for task in [*self._watching, *self._dials.values()]:
+        for task in filter(None, [*self._watching, *self._dials.values(), self._renewing]):
             task.cancel()
         for connection in [*self._connections.values(), *self._strangers]:
             connection.close("this server stops")
@@ -291,6 +325,11 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
 
         Returns None if it does not lead, or does not answer in time.
         """
+        connection = await self._check(server, timeout_s)
+        return None if connection is None else connection.leading_term
+
+    async def _check(self, server: str, timeout_s: float) -> PeerConnection | None:
+        """Exchange hellos with a server; returns the ended connection if both were good."""
         connection: PeerConnection | None = None
         try:
             async with asyncio.timeout(timeout_s):
@@ -300,7 +339,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             if connection is not None:
                 connection.close("it did not answer a check in time")
             return None
-        return connection.leading_term
+        return connection if connection in self._checked else None
 
     def seal(self) -> None:
         """Mark the Raft messages sent so far: the sync that begins now makes them true."""
@@ -356,6 +395,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         server = connection.server
         if server is None:
             if reason is None:
+                self._checked.add(connection)
                 return
             # A stranger may come every second, and fail for the same reason: warn once.
             level = logging.DEBUG if reason == self._last_warning else logging.WARNING
@@ -364,7 +404,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         elif self._connections.get(server) is connection:
             del self._connections[server]
             self.connected = frozenset(self._connections)
-            level = logging.INFO if self._stopping else logging.WARNING
+            planned = self._stopping or connection in self._outdated
+            level = logging.INFO if planned else logging.WARNING
             log.log(level, "lost the connection to %s: %s", server, reason)
             self._onNodeDisconnected(self._nodes[server])
             self.on_activity()
@@ -413,6 +454,8 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
                 connection = await self._connect(server, check=False)
                 warned = False
                 await connection.lost
+                if connection.server and self.clock() - connection.made_at > CONNECT_S:
+                    continue  # It has worked, and may have ended for new certificates.
             except (OSError, TimeoutError) as fault:
                 address = self._addresses.address(server) or ""
                 if not warned:
@@ -422,6 +465,22 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
                 self._names.failed(split_address(address)[0] if address else "")
                 self._addresses.failed(server)
             await asyncio.sleep(self._rng.uniform(*RETRY_S))
+
+    async def _connect_anew(self) -> None:
+        """End the outdated connections one by one, so that both sides see the new certificates.
+
+        A connection stays if a new one would fail, unless its authority is withdrawn.
+        """
+        while self._outdated:
+            connection = next(iter(self._outdated))
+            if not connection.closed:
+                works = await self._check(connection.server or "", CONNECT_S)
+                if not works:
+                    log.warning("the new certificates do not connect to %s", connection.server)
+                if works or self._outdated[connection]:
+                    connection.close("this server has new certificates")
+                    await asyncio.sleep(ANEW_S)
+            del self._outdated[connection]
 
     async def _check_if_alone(self) -> None:
         """While no server is connected, check those that should dial: they may refuse this one.

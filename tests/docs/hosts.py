@@ -70,7 +70,7 @@ def _write_program(path: Path, command: str) -> None:
 
 def ssh(arguments: Sequence[str]) -> int:
     """Run a command on a host, as root in its home, with nothing of the caller's environment."""
-    host, *words = arguments
+    host, *words = arguments[arguments.index("--") + 1 :] if arguments[0] == "-T" else arguments
     command = f"cd /root && {' '.join(words)}"
     return _within(["chroot", str(_root(host)), "sh", "-c", command])
 
@@ -113,6 +113,7 @@ def _keep(place: Path) -> None:
         ["unshare", "--mount", "--propagation", "private", "sh", "-c", script, "sh", str(place)],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
         start_new_session=True,
     )
     while not place.with_name(f"{place.name}.ready").exists():
@@ -180,6 +181,12 @@ def systemctl(arguments: Sequence[str]) -> int:
             return _stop()
         case "restart":
             return _stop() or _start(units[0], wait=wait)
+        case "cat":
+            print(_unit_file(units[0]).read_text(encoding="utf-8"))
+            return 0
+        case "reset-failed":
+            (_RUN / "failed").unlink(missing_ok=True)
+            return 0
         case "reload":
             os.kill(int((_RUN / "server").read_text()), signal.SIGHUP)
             return 0

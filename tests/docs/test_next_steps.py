@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -27,31 +26,19 @@ def test_the_steps_of_a_new_pool_work(tmp_path):
     assert len(pasted) == 13
 
 
-def test_servers_elsewhere_are_copied_to_and_started_there(tmp_path):
-    servers = [f"--server={name}=[fd00::{name}]:7700:7800" for name in ("a", "b")]
-    done = CliRunner().invoke(cli, ["init", str(tmp_path / "pool"), *servers])
-    assert done.exit_code == 0, done.output
-    pasted = " ".join(_COMMAND.findall(done.output)).replace("\\ ", "")
-    for name in ("a", "b"):
-        (copied,) = re.findall(rf"scp -p ([^:]*) \[fd00::{name}\]:", pasted)
-        names = {Path(path).name for path in copied.split()}
-        own = {f"{name}.yaml", f"{name}.crt", f"{name}.key"}
-        assert names == own | {"ca.crt", "admin.token", "client.token", "vendor.pub", "pool.secret"}
-        assert f"ssh -t fd00::{name} licraft run --config {name}.yaml" in pasted
-
-
 @pytest.mark.parametrize(
-    ("servers", "names", "units"),
+    ("servers", "starts"),
     [
-        (["--servers=1"], ["alpha"], ["licraft"]),
-        (["--servers=2"], ["alpha", "beta"], ["licraft-alpha", "licraft-beta"]),
-        (["--server=a=h1:1:2", "--server=b=h2:1:2"], ["a", "b"], ["licraft", "licraft"]),
+        (["--server=a=[fd00::a]:1:2", "--server=b=h:1:2"], ["deploy --dir POOL"]),
+        (["--servers=2", "--systemd"], ["deploy --dir POOL"]),
+        (
+            ["--server=a=127.0.0.1:1:2", "--server=b=h:1:2"],
+            ["run --config POOL/a.yaml", "deploy b --dir POOL"],
+        ),
     ],
 )
-def test_the_units_of_servers_on_one_machine_have_two_names(tmp_path, servers, names, units):
-    done = CliRunner().invoke(cli, ["init", str(tmp_path / "pool"), "--systemd", *servers])
+def test_servers_elsewhere_and_units_are_deployed(tmp_path, servers, starts):
+    done = CliRunner().invoke(cli, ["init", str(tmp_path / "pool"), *servers])
     assert done.exit_code == 0, done.output
-    pasted = "\n".join(_COMMAND.findall(done.output))
-    copied = re.findall(r"/pool/(\w+)\.service .*/etc/systemd/system/([\w-]+)\.service", pasted)
-    assert copied == list(zip(names, units, strict=True))
-    assert re.findall(r"systemctl enable --now --no-block ([\w-]+)", pasted) == units
+    pasted = "\n".join(_COMMAND.findall(done.output)).replace(str(tmp_path / "pool"), "POOL")
+    assert re.findall(r"licraft ((?:run|deploy) .*)", pasted) == starts

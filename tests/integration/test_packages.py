@@ -102,6 +102,9 @@ def test_the_compose_file_names_what_init_writes(tmp_path):
     files = {name: secret["file"] for name, secret in compose["secrets"].items()}
     lacking = {name for name, file in files.items() if not (tmp_path / file).exists()}
     assert lacking == {"vendor.pub"}  # The vendor sends it.
+    machine = compose["services"].pop("server")
+    assert machine["restart"] == "unless-stopped"
+    assert machine["profiles"], "`docker compose up` starts the pool to try, and no fourth server"
     for name, service in compose["services"].items():
         assert service["restart"] == "unless-stopped", "the machine may be started anew"
         first, *rest = service["secrets"]

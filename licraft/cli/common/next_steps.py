@@ -12,11 +12,10 @@ import click
 
 from licraft.configuration.addresses import is_loopback
 from licraft.configuration.pool_files import PlannedServer
+from licraft.configuration.pool_folder import LOGIN
 
 Step = tuple[str, Sequence[str]]
 """What to do, in a sentence, and the commands that do it."""
-
-_USER = "useradd --system --home-dir /var/lib/licraft --shell /usr/sbin/nologin licraft"
 
 
 def print_steps(steps: Iterable[Step]) -> None:
@@ -40,13 +39,17 @@ def program() -> str:
     return shlex.quote(str(shown))
 
 
-def start_servers(directory: Path, servers: Sequence[PlannedServer]) -> Iterator[Step]:
-    """How to start servers whose files are in `directory`, each on its machine."""
-    if all((directory / f"{server.name}.service").exists() for server in servers):
-        yield from _start_units(directory, servers)
-        return
-    here = [server for server in servers if is_loopback(server.host)]
-    away = [server for server in servers if server not in here]
+def start_servers(
+    directory: Path, servers: Sequence[PlannedServer], *, named: bool = False
+) -> Iterator[Step]:
+    """How to start servers whose files are in `directory`: all of it, or the `named` ones."""
+    by_ssh = (directory / LOGIN).exists()
+    here = [
+        server
+        for server in servers
+        if is_loopback(server.host)
+        and not (by_ssh or (directory / f"{server.name}.service").exists())
+    ]
     if here:
         yield (
             "Start the servers, each in a terminal of its own:"
@@ -54,78 +57,14 @@ def start_servers(directory: Path, servers: Sequence[PlannedServer]) -> Iterator
             else f"Start {here[0].name}, in a terminal of its own:",
             [f"{program()} run --config {path(directory, f'{s.name}.yaml')}" for s in here],
         )
-    for server in away:
-        host = f"[{server.host}]" if ":" in server.host else server.host
+    if others := [server for server in servers if server not in here]:
+        hosts = ", ".join(dict.fromkeys(server.host for server in others))
+        names = "".join(f" {server.name}" for server in others if named or here)
         yield (
-            f"Copy the files of {server.name} to {server.host}, and start it there, in a terminal"
-            " of its own:",
-            [
-                f"scp -p {_files(directory, server)} \\",
-                f"    {_common(directory)} {host}:",
-                f"ssh -t {server.host} licraft run --config {server.name}.yaml",
-            ],
+            f"Install licraft on {hosts} (docs/packages.rst).\n"
+            "   Then give each server its files and start it. That needs root there, or sudo:",
+            [f"{program()} deploy{names} --dir {path(directory, '')}"],
         )
-
-
-def _start_units(directory: Path, servers: Sequence[PlannedServer]) -> Iterator[Step]:
-    """How to have systemd start servers, whose units expect everything in its usual place."""
-    here = [server for server in servers if is_loopback(server.host)]
-    if here:
-        # All servers of such a pool are on this machine, those that were there before too.
-        shared = len([*directory.glob("*.service")]) > 1
-        units = [_unit(directory, server, shared=shared) for server in here]
-        yield (
-            "Start the systemd units, as root. licraft has to be in /opt/licraft:",
-            [
-                _USER,
-                "install -D -g licraft -m 640 -t /etc/licraft \\",
-                *(f"    {_files(directory, server)} \\" for server in here),
-                f"    {_common(directory)}",
-                *(f"install -m 644 {text} {place}" for text, place, _ in units),
-                *(start for _, _, start in units),
-            ],
-        )
-    hosts = [server.host for server in servers]
-    for server in servers:
-        if server in here:
-            continue
-        text, place, start = _unit(directory, server, shared=hosts.count(server.host) > 1)
-        root = f"root@{server.host}"
-        to = f"root@[{server.host}]" if ":" in server.host else root
-        yield (
-            f"Copy the files of {server.name} to {server.host}, and start its systemd unit."
-            " licraft has to be in /opt/licraft there:",
-            [
-                f"ssh {root} '{_USER}; install -d -g licraft -m 2750 /etc/licraft'",
-                f"scp {_files(directory, server)} \\",
-                f"    {_common(directory)} {to}:/etc/licraft/",
-                f"scp {text} {to}:{place}",
-                f"ssh {root} 'chmod 640 /etc/licraft/* && {start}'",
-            ],
-        )
-
-
-def _unit(directory: Path, server: PlannedServer, *, shared: bool) -> tuple[str, str, str]:
-    """The unit of a server, its place, and its start; on a `shared` machine it has its own name."""
-    name = f"licraft-{server.name}" if shared else "licraft"
-    return (
-        path(directory, f"{server.name}.service"),
-        f"/etc/systemd/system/{name}.service",
-        f"systemctl enable --now --no-block {name}",
-    )
-
-
-def _files(directory: Path, server: PlannedServer) -> str:
-    """The files of one server, as a shell reads them."""
-    return " ".join(path(directory, f"{server.name}.{kind}") for kind in ("yaml", "crt", "key"))
-
-
-def _common(directory: Path) -> str:
-    """The files that every server needs, as a shell reads them."""
-    common = ["ca.crt", "admin.token", "client.token", "vendor.pub"]
-    if (directory / "pool.secret").exists():
-        common.append("pool.secret")
-    return " ".join(path(directory, name) for name in common)
 
 
 def path(directory: Path, name: str) -> str:

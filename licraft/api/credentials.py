@@ -1,0 +1,134 @@
+"""Tells administrators the tokens and certificates in use, and who still sends an old token.
+
+A request with an old token is answered by an endpoint of its own, which notes the caller. So all
+other requests cost what they cost without this module.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import Any
+
+from licraft.api.access import Access, Tokens
+from licraft.api.call import Call
+from licraft.api.endpoint import Endpoint
+from licraft.monitoring.credentials import Credentials, TokenUse, TokenView, fingerprint
+from licraft.server.clients.access_rules import CALLER
+from licraft.server.license_server import LicenseServer
+
+MAX_ADDRESSES = 4096
+"""For each old token; the address that has been silent the longest is forgotten first."""
+
+EXAMPLES: dict[str, Any] = {
+    "Credentials": {
+        "server": "alpha",
+        "tokens": [
+            {
+                "role": "client",
+                "fingerprint": "3f2a91bc",
+                "old": True,
+                "since": "2026-11-20T09:00:00Z",
+                "uses": [{"address": "10.0.0.7", "host": "ws12", "time": "2026-11-21T12:00:00Z"}],
+                "truncated": False,
+            }
+        ],
+        "certificates": {"peer_tls.ca": "51d09f2c", "peer_tls.cert": "884c7d65"},
+        "faults": [],
+    },
+}
+
+
+class _OldToken:
+    """The callers with one old token."""
+
+    def __init__(self) -> None:
+        self.endpoints: dict[Endpoint, Endpoint] = {}
+        """For each usual endpoint the one that notes these callers."""
+        self._since_s = time.time()
+        self._uses: dict[str, tuple[str, float]] = {}
+        """The machine's name and the time by address, the latest last."""
+        self._truncated = False
+
+    def noting(self, call: Call) -> Call:
+        """The same call, which first notes its caller."""
+
+        def ask(server: LicenseServer, body: Any, parameters: Mapping[str, str]) -> Any:
+            self._note(CALLER.get(), getattr(getattr(body, "client", None), "host", ""))
+            return call.ask(server, body, parameters)
+
+        return replace(call, ask=ask)
+
+    def _note(self, address: str, host: str) -> None:
+        known, _ = self._uses.pop(address, ("", 0.0))
+        self._uses[address] = host or known, time.time()  # A heartbeat names no machine.
+        if len(self._uses) > MAX_ADDRESSES:
+            del self._uses[next(iter(self._uses))]
+            self._truncated = True
+
+    def view(self, role: str, name: str) -> TokenView:
+        """The token with this fingerprint and its uses, the latest first."""
+        uses = [TokenUse(at, host, _iso(s)) for at, (host, s) in reversed(self._uses.items())]
+        return TokenView(role, name, True, _iso(self._since_s), uses, self._truncated)
+
+
+class CredentialsInUse:
+    """The tokens and certificates that one server has read."""
+
+    def __init__(self) -> None:
+        self.server = ""
+        self.certificates: dict[str, str] = {}
+        """The fingerprint of each file, by its key in the configuration."""
+        self.faults: list[str] = []
+        """The files that the last reload could not use."""
+        self._tokens: Tokens | None = None
+        self._old: dict[bytes, _OldToken] = {}
+
+    def accept(self, tokens: Tokens | None) -> None:
+        """Go by other tokens; the uses of those that stay old are kept."""
+        self._tokens = tokens
+        old = (token.encode() for token in (tokens.old if tokens else ()))
+        self._old = {token: self._old.get(token) or _OldToken() for token in old}
+
+    def endpoint(
+        self, usual: Endpoint, authorization: bytes | None, make: Callable[[Call], Endpoint]
+    ) -> Endpoint:
+        """The endpoint for a caller who is allowed already: `usual`, unless its token is old."""
+        if not self._old or authorization is None or usual.call.access is Access.OPEN:
+            return usual
+        old = self._old.get(authorization.strip().partition(b" ")[2].strip())
+        if old is None:
+            return usual
+        if usual not in old.endpoints:
+            old.endpoints[usual] = make(old.noting(usual.call))
+        return old.endpoints[usual]
+
+    def call(self) -> Call:
+        """The call that answers with these credentials."""
+        return Call(
+            name="credentials",
+            method="GET",
+            path="/v1/credentials",
+            access=Access.ADMIN,
+            summary="The tokens and certificates of this server, and who still uses an old token",
+            ask=lambda *_: self._view(),
+            answers={200: Credentials},
+            problems={},
+        )
+
+    def _view(self) -> Credentials:
+        roles = {"admin": self._tokens.admin, "client": self._tokens.client} if self._tokens else {}
+        tokens = [
+            old.view(role, fingerprint(token))
+            if (old := self._old.get(token.encode()))
+            else TokenView(role, fingerprint(token))
+            for role, accepted in roles.items()
+            for token in sorted(accepted, key=fingerprint)
+        ]
+        return Credentials(self.server, tokens, self.certificates, self.faults)
+
+
+def _iso(wall_s: float) -> str:
+    return datetime.fromtimestamp(wall_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

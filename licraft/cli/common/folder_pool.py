@@ -1,0 +1,137 @@
+"""The running pool of a folder: its servers are asked one by one, with the folder's tokens."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
+from typing import Any, TypeVar
+from urllib.parse import urlsplit
+
+import click
+import msgspec
+
+from licraft.client.faults import in_words
+from licraft.configuration.pool_folder import FolderServer, read_servers
+from licraft.configuration.renewal import AUTHORITY, BOTH
+from licraft.configuration.settings import MAX_SERVERS
+from licraft.errors import PoolUnavailable, TextError
+from licraft.machine.processes import machine_of
+from licraft.monitoring.credentials import Credentials
+from licraft.texts import read_pem
+from licraft.wire import PoolView
+
+T = TypeVar("T")
+
+_ANSWER_S = 5.0
+_MAX_BYTES = 64 * 1024 * 1024
+_TRIES = 60
+"""The servers of one machine share a port: so many connections reach each of them."""
+
+
+def folder_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Give a command the options `directory` and `ca`, for `FolderPool`."""
+    command = click.option(
+        "--ca",
+        type=click.Path(path_type=Path, exists=True, dir_okay=False),
+        help="Further certificate authorities (PEM) that https servers are checked with.",
+    )(command)
+    return click.option(
+        "--dir",
+        "directory",
+        type=click.Path(path_type=Path, file_okay=False),
+        default=Path(),
+        help="The folder that `licraft init` wrote; default: this folder.",
+    )(command)
+
+
+class FolderPool:
+    """The servers of a folder, and their pool as it was when this object was made."""
+
+    def __init__(self, folder: Path, ca: Path | None) -> None:
+        """Read the folder, and ask its servers; raises SettingsError."""
+        self.folder = folder
+        self._ca = ca
+        found = read_servers(folder)
+        self._any = found[0]
+        self._context: ssl.SSLContext | None = None
+        with ThreadPoolExecutor(MAX_SERVERS) as threads:
+            views = [view for view in threads.map(self.view_of, found) if view is not None]
+        self.states = {machine_of(view.server): view.state for view in views}
+        """The state of each server that answers."""
+        self.view = max(views, key=lambda v: (bool(v.leader), v.applied_index), default=None)
+        members = {s.name for s in self.view.servers} if self.view else set()
+        self.servers = [server for server in found if server.name in members or not members]
+        self.strangers = [server for server in found if server not in self.servers]
+        """The servers of the folder that the pool does not have."""
+        self.missing = sorted({*map(machine_of, members)} - {machine_of(s.name) for s in found})
+        """The servers of the pool that the folder does not have."""
+
+    def read_authorities(self) -> None:
+        """Go by the authorities that the folder has now."""
+        self._context = None
+
+    def view_of(self, server: FolderServer) -> PoolView | None:
+        """The pool as a server sees it now; None if no server of this pool answers there."""
+        with suppress(PoolUnavailable):
+            view = self._get(server.settings.own.api, "/v1/pool", PoolView)
+            if view is not None and view.pool == server.settings.pool:
+                return view
+        return None
+
+    def urls_of(self, server: FolderServer) -> dict[str, str]:
+        """The URLs of a server and of the further ones on its machine, by their names."""
+        others = self.view.servers if self.view else []
+        further = {s.name: s.url for s in others if machine_of(s.name) == server.name != s.name}
+        return {server.name: server.settings.own.api, **further}
+
+    def credentials(self, name: str, url: str) -> Credentials | None:
+        """Ask one server; None if its release does not tell them. Raises PoolUnavailable."""
+        for _ in range(_TRIES):
+            found = self._get(url, "/v1/credentials", Credentials)
+            if found is None or found.server == name:
+                return found
+        raise PoolUnavailable(f"{url}: another server answers there")
+
+    def _get(self, url: str, path: str, kind: type[T]) -> T | None:
+        """Ask with one token after the other: a server may not have the newest yet."""
+        given = os.environ.get("LICRAFT_TOKEN", "").split()[:1]
+        tokens = [*self._any.tokens("admin"), *filter(str.isascii, given)] or [""]
+        try:
+            for token in dict.fromkeys(tokens):
+                status, body = self._ask(url, path, token)
+                if status == 200:
+                    return msgspec.json.decode(body, type=kind)
+                if status == 404:
+                    return None
+        except (OSError, HTTPException, msgspec.MsgspecError) as fault:
+            raise PoolUnavailable(f"{url}: {in_words(fault) or 'no answer'}") from fault
+        refused = "it refuses the administrators' token" if status in (401, 403) else ""
+        raise PoolUnavailable(f"{url}: {refused or f'HTTP status {status}'}")
+
+    def _ask(self, url: str, path: str, token: str) -> tuple[int, bytes]:
+        parts = urlsplit(url)
+        http = HTTPConnection(parts.netloc, timeout=_ANSWER_S)
+        if parts.scheme == "https":
+            http = HTTPSConnection(parts.netloc, timeout=_ANSWER_S, context=self._trusted())
+        try:
+            http.request("GET", path, headers={"authorization": f"Bearer {token}"} if token else {})
+            with http.getresponse() as answer:
+                return answer.status, answer.read(_MAX_BYTES)
+        finally:
+            http.close()
+
+    def _trusted(self) -> ssl.SSLContext:
+        """The authorities of the system, of the folder and of `--ca`."""
+        if self._context is None:
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            context.load_default_certs()
+            for path in filter(None, (self.folder / AUTHORITY, self.folder / BOTH, self._ca)):
+                with suppress(TextError, ValueError, ssl.SSLError):
+                    context.load_verify_locations(cadata=read_pem(path))
+            self._context = context
+        return self._context

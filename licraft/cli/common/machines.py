@@ -1,0 +1,409 @@
+"""The ways to give a server its files and have it read them: under systemd, in a container, here.
+
+A machine gets shell scripts on the standard input of ssh, so no secret stands in a list of
+processes. It needs a POSIX shell and coreutils.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from abc import ABC, abstractmethod
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from enum import Enum
+from pathlib import Path
+from shlex import quote
+
+import click
+
+from licraft.cli.common.failures import UNAVAILABLE
+from licraft.cli.common.messages import at_terminal
+from licraft.configuration.loading import parse_settings
+from licraft.configuration.pool_folder import INSTALLED, FolderServer
+from licraft.configuration.settings import Settings
+from licraft.configuration.units import unit_of
+from licraft.errors import SettingsError
+from licraft.replication.files import LOCK_NAME
+from licraft.texts import read_bytes, read_text
+
+_SSH = ("ssh", "-T", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15")
+_AS_ROOT = 'if [ "$(id -u)" = 0 ]; then exec sh; else exec sudo -n sh; fi'
+_BY_PASSWORD = (
+    'IFS= read -r word; tell() { printf "%s\\n" "$word"; };'
+    ' tell | sudo -S -k -p "" true && { tell; cat; } | sudo -S -k -p "" sh'
+)
+"""The password is tried alone first: after a wrong one sudo would try the lines of the script."""
+_SCRIPT_S = 1800.0
+"""A script may build the image of a container."""
+_ANEW_S = 60.0
+_POLL_S = 0.05
+_MAX_BYTES = 16 * 1024 * 1024
+_UNITS = Path("/etc/systemd/system")
+_SOURCE = "/opt/licraft"
+_CONTAINER_GROUP = "7700"
+_LAST_LINES = 8
+
+
+class MachineFault(click.ClickException):
+    """A machine cannot be reached, or a server does not go on with its files."""
+
+    exit_code = UNAVAILABLE
+
+
+class State(Enum):
+    """The state of a server's process."""
+
+    STOPPED = "stopped"
+    STARTING = "starting"
+    RUNNING = "running"
+    FAILED = "failed"
+
+
+class Action(Enum):
+    """A server's way to its files, as the word that tells of it."""
+
+    COPY = "not started"
+    START = "started"
+    RELOAD = "reloaded"
+    RESTART = "restarted"
+
+
+class Machine(ABC):
+    """The machine of one server, as it was when it was found; methods raise MachineFault."""
+
+    state: State
+    changed: list[str]
+    """The files that the machine lacks, or has with another content."""
+    outdated: bool
+    """Whether one of them counts only when the server starts."""
+
+    def __init__(self, server: FolderServer) -> None:
+        self.server = server
+
+    @abstractmethod
+    def give(self, action: Action) -> None:
+        """Give the server its files, and have it begin the action."""
+
+    @abstractmethod
+    def state_now(self) -> State:
+        """Look at the server's process again."""
+
+    def last_words(self) -> str:
+        """The end of the server's log."""
+        return ""
+
+
+class FromFolder(Machine):
+    """A server that runs on this machine from the folder itself."""
+
+    def __init__(self, server: FolderServer) -> None:
+        super().__init__(server)
+        data_dir = server.settings.data_dir
+        self._lock = data_dir / LOCK_NAME
+        self._pid = _holder(self._lock)
+        self._further = [*filter(None, map(_holder, data_dir.glob(f"processes/*/{LOCK_NAME}")))]
+        self.state = State.RUNNING if self._pid else State.STOPPED
+        self.outdated = bool(self._pid) and server.config.stat().st_mtime_ns > self._started_ns()
+        self.changed = [server.config.name] if self.outdated else []
+
+    def _started_ns(self) -> int:
+        return self._lock.stat().st_mtime_ns
+
+    def give(self, action: Action) -> None:
+        """Signal the server: it has the files already."""
+        if action is Action.RESTART and not _catches(self._pid, signal.SIGUSR2):
+            raise MachineFault(f"{self.server.name} cannot start anew by itself: restart it")
+        try:
+            if action is Action.RESTART:
+                self._start_anew()
+            elif action is Action.RELOAD:
+                for pid in (self._pid, *self._further):
+                    os.kill(pid, signal.SIGHUP)
+        except OSError as fault:
+            raise MachineFault(f"{self.server.name} gets no signal: {fault.strerror}") from None
+
+    def _start_anew(self) -> None:
+        """Wait until the process has ended its server, and a new one has written the lock."""
+        before_ns, deadline_s = self._started_ns(), time.monotonic() + _ANEW_S
+        os.kill(self._pid, signal.SIGUSR2)
+        while self._started_ns() == before_ns and self.state_now() is State.RUNNING:
+            if time.monotonic() > deadline_s:
+                raise MachineFault(f"{self.server.name} has not started anew: its log says why")
+            time.sleep(_POLL_S)
+
+    def state_now(self) -> State:
+        """A server that starts anew keeps its process."""
+        return State.FAILED if _status(self._pid, "State")[:1] in ("", "Z") else State.RUNNING
+
+
+def _holder(lock: Path) -> int:
+    """The process of this machine that has a server's lock; 0 if there is none."""
+    with suppress(OSError, ValueError):
+        pid = int(lock.read_text("ascii"))
+        for file in Path(f"/proc/{pid}/fd").iterdir():
+            with suppress(OSError):  # Connections come and go.
+                if file.samefile(lock):
+                    return pid
+    return 0
+
+
+def _status(pid: int, field: str) -> str:
+    """A field of proc_pid_status(5); empty if the process is gone."""
+    with suppress(OSError):
+        text = Path(f"/proc/{pid}/status").read_text("utf-8", "replace")
+        return next(iter(re.findall(rf"^{field}:\s*(.*)", text, re.M)), "")
+    return ""
+
+
+def _catches(pid: int, number: int) -> bool:
+    return bool(int(_status(pid, "SigCgt") or "0", 16) >> (number - 1) & 1)
+
+
+class Shell:
+    """Runs scripts as root: by ssh, or without a `login` on this machine."""
+
+    def __init__(self, login: str) -> None:
+        self.login = login
+        self._password = ""
+
+    def run(self, script: str) -> str:
+        """Run a script, and return its output; raises MachineFault."""
+        done = self._run(script)
+        needed = done.returncode == 1 and "sudo:" in done.stderr and not self._password
+        if needed and sys.stdin.isatty() and at_terminal():
+            asked = f"The password for sudo at {self.login or 'this machine'}"
+            self._password = click.prompt(asked, hide_input=True, err=True)
+            done = self._run(script)
+        if done.returncode:
+            said = "; ".join(done.stderr.strip().splitlines()[-3:]) or f"status {done.returncode}"
+            hint = "; `licraft deploy --ssh LOGIN` names another login"
+            wrong = self.login and (done.returncode == 255 or "sudo:" in said)
+            raise MachineFault(f"{self.login or 'this machine'}: {said}{hint if wrong else ''}")
+        return done.stdout
+
+    def _run(self, script: str) -> subprocess.CompletedProcess[str]:
+        as_root = _BY_PASSWORD if self._password else _AS_ROOT
+        local = ["sh", "-c", as_root]
+        command = [*_SSH, "--", self.login, f"sh -c {quote(as_root)}"] if self.login else local
+        # The shell reads all of the script before it runs any, and goes on if the connection ends.
+        given = f"all() {{\nset -eu\ntrap '' HUP\ncd /\n{script}\n}}\nall </dev/null\n"
+        try:
+            return subprocess.run(
+                command,
+                input=f"{self._password}\n{given}",
+                capture_output=True,
+                encoding="utf-8",
+                errors="replace",
+                timeout=_SCRIPT_S,
+                check=False,
+            )
+        except (OSError, subprocess.TimeoutExpired) as fault:
+            reason = fault.strerror if isinstance(fault, OSError) else "no end in time"
+            raise MachineFault(f"{self.login}: {command[0]}: {reason}") from None
+
+
+_LOOK = """\
+tell() {{ printf '\\nlicraft %s ' "$1"; base64 | tr -d '\\n'; echo; }}
+for unit in licraft {own_unit}; do
+    systemctl cat "$unit" 2>/dev/null | tell "unit:$unit"
+    systemctl is-active "$unit" 2>/dev/null | tell "state:$unit"
+done
+for file in {installed}/*.yaml; do cat "$file" 2>/dev/null | tell "text:$file"; done
+sha256sum {files} 2>/dev/null | tell sums
+for file in {program} {source}/compose.yaml; do ls "$file" 2>/dev/null || :; done | tell has
+for engine in docker podman-compose; do command -v $engine || :; done | tell engines
+[ ! -e {source}/compose.yaml ] || {{ docker {running} || podman {running}; }} 2>/dev/null |
+    tell container
+"""
+_RUNNING = "inspect --type container --format '{{.State.Status}}' licraft"
+_STATES = {
+    **dict.fromkeys(("active", "reloading", "running"), State.RUNNING),
+    "activating": State.STARTING,
+    **dict.fromkeys(("failed", "restarting"), State.FAILED),
+}
+"""The words of systemd, Docker and Podman; all others mean that a server is stopped."""
+_USER = (
+    "id licraft >/dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/licraft"
+    " --shell /usr/sbin/nologin licraft"
+)
+
+
+class Installed(Machine):
+    """A server with its files in /etc/licraft: a unit of systemd, or a container."""
+
+    def __init__(self, server: FolderServer, shell: Shell, *, shared: bool) -> None:
+        """Look at the machine; a `shared` one is also that of another server."""
+        super().__init__(server)
+        self._shell = shell
+        folder = server.config.parent
+        named = {INSTALLED / p.relative_to(folder): p for p in server.files().values()}
+        self._files = {at: read_bytes(p, _MAX_BYTES) for at, p in named.items() if p.exists()}
+        command = server.files().get("notify.command")
+        self._programs = {at for at, path in named.items() if path == command}
+        unit = read_text(server.unit) if server.unit.exists() else ""
+        own_unit = f"licraft-{server.name}"
+        program = _in_unit(unit or unit_of("server"), r"^ExecStart=[-@+!]*(\S+)")
+        configs = [INSTALLED / "server.yaml", INSTALLED / f"{server.name}.yaml"]
+        units = [_UNITS / "licraft.service", _UNITS / f"{own_unit}.service"]
+        self._told = self._ask(
+            _LOOK.format(
+                own_unit=own_unit,
+                installed=INSTALLED,
+                files=" ".join(quote(str(path)) for path in (*named, *configs, *units)),
+                program=quote(program),
+                source=_SOURCE,
+                running=_RUNNING,
+            )
+        )
+        has = self._told["has"].split()
+        self._unit = self._engine = ""
+        if program in has or self._told["unit:licraft"] or self._told[f"unit:{own_unit}"]:
+            config = self._find_unit(unit, own_unit, shared=shared)
+        elif has and self._told["engines"] and not shared:
+            self._engine = "docker" if "/docker\n" in self._told["engines"] else "podman"
+            config = configs[0]
+            self.state = _STATES.get(self._told["container"].strip(), State.STOPPED)
+            self._refuse_another(config, self.state, server.name)
+        else:
+            raise MachineFault(
+                f"{shell.login or 'this machine'} has no {program}, nor {_SOURCE}/compose.yaml for"
+                " one container: install licraft there"
+            )
+        self._files[config] = read_bytes(server.config, _MAX_BYTES)
+        sums = {line[66:]: line[:64] for line in self._told["sums"].splitlines()}
+        self._differing = [
+            at
+            for at, data in self._files.items()
+            if sums.get(str(at)) != hashlib.sha256(data).hexdigest()
+        ]
+        self.changed = sorted(at.name for at in self._differing)
+        self.lacking = [p for at, p in named.items() if not p.exists() and str(at) not in sums]
+        """The files of the configuration that neither the folder nor the machine has."""
+        before, now = self._settings(config), _installed(read_text(server.config))
+        self.outdated = _at_start(before) != _at_start(now) or any(
+            at.parent == _UNITS for at in self._differing
+        )
+
+    def _find_unit(self, text: str, own_unit: str, *, shared: bool) -> Path:
+        """Choose the server's unit, which gets `text` if there is one; returns its configuration.
+
+        The name of a unit is that of its data directory, so a server keeps the one that it has.
+        """
+        name, told = self.server.name, self._told
+        usual = _config_of(told["unit:licraft"])
+        there = self._settings(usual)
+        has_usual = bool(told["unit:licraft"]) and there is not None and there.server == name
+        beside = bool(told[f"unit:{own_unit}"]) or (shared and not has_usual)
+        state = _STATES.get(told["state:licraft"].strip(), State.STOPPED)
+        self._refuse_another(usual, state, "" if beside else name)
+        self._unit = own_unit if beside else "licraft"
+        self.state = _STATES.get(told[f"state:{self._unit}"].strip(), State.STOPPED)
+        present = told[f"unit:{self._unit}"]
+        if text or not present:
+            text = text or unit_of(name if beside else "server")
+            self._files[_UNITS / f"{self._unit}.service"] = text.encode()
+        return _config_of(text or present)
+
+    def _refuse_another(self, config: Path, state: State, name: str) -> None:
+        """Leave a machine alone on which a server of another pool runs, or with another `name`."""
+        there = self._settings(config)
+        if there is None or state not in (State.RUNNING, State.STARTING):
+            return
+        if there.pool != self.server.settings.pool or name not in ("", there.server):
+            raise MachineFault(
+                f"{self._shell.login or 'this machine'} runs the server {there.server} of the pool"
+                f" {there.pool}: correct the address, or stop that server for good"
+            )
+
+    def _settings(self, config: Path) -> Settings | None:
+        return _installed(self._told.get(f"text:{config}", ""))
+
+    def _ask(self, script: str) -> dict[str, str]:
+        """The answers of a script by their names; a login may print other lines."""
+        found = re.findall(r"^licraft (.+) ([A-Za-z0-9+/=]*)$", self._shell.run(script), re.M)
+        if not found:
+            raise MachineFault(f"{self._shell.login}: the login runs no shell scripts")
+        return {name: b64decode(text).decode("utf-8", "replace") for name, text in found}
+
+    def give(self, action: Action) -> None:
+        """Write the files beside the old ones, and put all in place at once."""
+        group = _CONTAINER_GROUP if self._engine else "licraft"
+        lines = [] if self._engine else [_USER]
+        lines.append("umask 077")
+        folders = {at.parent for at in self._files if at.parent != _UNITS} | {INSTALLED}
+        lines += [f"install -d -g {group} -m 2750 {quote(str(at))}" for at in sorted(folders)]
+        moves = []
+        for at, data in self._files.items():
+            path = aside = quote(str(at))
+            if at in self._differing:
+                aside = quote(f"{at}.new")
+                lines.append(f"printf %s '{b64encode(data).decode()}' | base64 -d > {aside}")
+                moves.append(f"mv -f {aside} {path}")
+            if at.parent == _UNITS:
+                lines.append(f"chmod 644 {aside}")
+            else:
+                mode = 750 if at in self._programs else 640
+                lines += [f"chown 0:{group} {aside}", f"chmod {mode} {aside}"]
+        stop, then = self._commands(action)
+        self._shell.run("\n".join([*lines, *stop, *moves, *then]))
+
+    def _commands(self, action: Action) -> tuple[list[str], list[str]]:
+        """The commands of an action before the files are in place, and after it."""
+        unit, engine = self._unit, self._engine
+        if engine:
+            compose = "docker compose" if engine == "docker" else "podman-compose"
+            stop = [f"{engine} stop --time 20 licraft"]
+            start = [f"cd {_SOURCE}", f"{compose} --profile machine up --detach server"]
+            # After `docker kill`, with any signal, a container is not started at boot.
+            reload = [f"{engine} exec licraft sh -c 'kill -HUP 1'"]
+            first = []
+        else:
+            stop, reload = [f"systemctl stop {unit}"], [f"systemctl reload {unit}"]
+            start = [f"systemctl enable --now --no-block {unit}"]
+            first = ["systemctl daemon-reload", f"systemctl reset-failed {unit} 2>/dev/null || :"]
+        match action:
+            case Action.COPY:
+                return [], first[:1]
+            case Action.RELOAD:
+                return [], reload
+        return ([] if self.state is State.STOPPED else stop), [*first, *start]
+
+    def state_now(self) -> State:
+        """Ask systemd, or the engine of the container."""
+        ask = f"{self._engine} {_RUNNING}" if self._engine else f"systemctl is-active {self._unit}"
+        words = self._shell.run(f"{ask} || :").split()
+        return _STATES.get("".join(words[-1:]), State.STOPPED)
+
+    def last_words(self) -> str:
+        """The end of the journal, or of the container's log."""
+        of_container = f"{self._engine} logs --tail {_LAST_LINES} licraft"
+        of_unit = f"journalctl -u {self._unit} -n {_LAST_LINES} -o cat"
+        return self._shell.run(f"{of_container if self._engine else of_unit} 2>&1 || :")
+
+
+def _in_unit(text: str, pattern: str) -> str:
+    """The last match in the text of a unit, which counts; empty without any."""
+    return "".join(re.findall(pattern, text, re.M)[-1:])
+
+
+def _config_of(unit: str) -> Path:
+    """The configuration that a unit has its server read."""
+    return Path(_in_unit(unit, r"^ExecStart=.*--config[ =](\S+)") or INSTALLED / "server.yaml")
+
+
+def _installed(text: str) -> Settings | None:
+    """The settings of a configuration in /etc/licraft; None if it is faulty."""
+    with suppress(SettingsError):
+        return parse_settings(text, source="", folder=INSTALLED, environ={})
+    return None
+
+
+def _at_start(settings: Settings | None) -> Settings | None:
+    """The settings that a server reads only when it starts."""
+    return settings and settings.model_copy(update={"vendor_keys": []})

@@ -1,0 +1,175 @@
+"""`licraft token`: change an access token while programs work."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import click
+
+from licraft.cli.common.consent import ask
+from licraft.cli.common.deployment import Deployment
+from licraft.cli.common.failures import OK, UNAVAILABLE, NotPossible
+from licraft.cli.common.folder_pool import FolderPool, folder_options
+from licraft.cli.common.next_steps import path
+from licraft.cli.common.options import as_json_option
+from licraft.cli.common.output import Columns, print_json, print_table, say, since
+from licraft.configuration.pool_folder import ROLES, add_token, forget_tokens
+from licraft.errors import PoolUnavailable
+from licraft.monitoring.credentials import fingerprint
+
+_RECENT = timedelta(days=7)
+_ROLE = click.argument("role", metavar="client|admin", type=click.Choice(ROLES))
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """The last use of an old token from one address, at any server."""
+
+    role: str
+    address: str
+    host: str
+    time: str
+    server: str
+
+
+_COLUMNS: Columns[User] = {
+    "TOKEN": lambda user: user.role,
+    "ADDRESS": lambda user: user.address,
+    "MACHINE": lambda user: user.host or None,
+    "LAST USE": lambda user: f"{since(user.time)} ago",
+    "AT": lambda user: user.server,
+}
+
+
+@dataclass(slots=True)
+class Users:
+    """The users of old tokens, the latest first, and a line for each reason to doubt the list."""
+
+    users: list[User] = field(default_factory=list)
+    since: str = ""
+    """Since when all servers that answer have noted them."""
+    doubts: list[str] = field(default_factory=list)
+
+
+@click.group()
+def token() -> None:
+    """Change an access token, and see who still uses the old one."""
+
+
+@token.command()
+@_ROLE
+@folder_options
+def new(role: str, directory: Path, ca: Path | None) -> None:
+    """Make a new access token; the old one counts beside it.
+
+    It becomes the first line of its file, which all servers get. Nobody is cut off before
+    `licraft token forget`.
+
+    \b
+    licraft token new client --dir pool
+    """
+    pool = FolderPool(directory, ca)
+    deployment = Deployment(pool)
+    deployment.look()
+    file, *_ = add_token(pool.servers, role)
+    say(f"the new {role} token is the first line of {file}")
+    deployment.give()
+    click.echo(
+        f"Give {'programs' if role == 'client' else 'administrators'} the new token:"
+        f" head -n 1 {path(file.parent, file.name)}\n`licraft token users` shows who still uses"
+        f" the old one, and `licraft token forget {role}` ends it."
+    )
+
+
+@token.command()
+@folder_options
+@as_json_option
+def users(directory: Path, ca: Path | None, as_json: bool) -> int:
+    """Show who still uses an old access token, at all servers.
+
+    A server notes the last use from each address, since it got the new token or was started.
+    Exit status 3 if the list may lack somebody.
+
+    \b
+    licraft token users --dir pool
+    """
+    found = _users(FolderPool(directory, ca), ROLES)
+    for doubt in found.doubts:
+        say(doubt)
+    if as_json:
+        print_json(found)
+    elif found.users:
+        print_table(_COLUMNS, found.users)
+    elif found.since:
+        click.echo(f"nobody has used an old token in the last {since(found.since)}")
+    elif not found.doubts:
+        click.echo("the pool has no old token")
+    return UNAVAILABLE if found.doubts else OK
+
+
+@token.command()
+@_ROLE
+@click.option("--yes", is_flag=True, help="Do not ask, also if an old token is still in use.")
+@folder_options
+def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
+    """Have the servers refuse all but the newest access token.
+
+    Programs with an old one lose their seats. So if one was used in the last 7 days, or the
+    servers cannot tell, the command shows that and asks.
+
+    \b
+    licraft token forget client --dir pool
+    """
+    pool = FolderPool(directory, ca)
+    if not any(server.tokens(role)[1:] for server in pool.servers):
+        raise NotPossible(f"there is no old {role} token: `licraft token new {role}` comes first")
+    deployment = Deployment(pool)
+    deployment.look()
+    found, now = _users(pool, (role,)), datetime.now(UTC)
+    recent = [user for user in found.users if now - datetime.fromisoformat(user.time) < _RECENT]
+    ttl = timedelta(seconds=pool.servers[0].settings.ttl_s)
+    if found.since and now - datetime.fromisoformat(found.since) < ttl:
+        found.doubts.append(f"uses were noted for {since(found.since)} only: too short to see all")
+    for doubt in found.doubts:
+        say(doubt)
+    if recent:
+        print_table(_COLUMNS, recent)
+        say(f"the old {role} token is still in use: it will be refused, and seats are lost")
+    if (recent or found.doubts) and not yes:
+        ask("Forget it?")
+    forget_tokens(pool.servers, role)
+    deployment.give()
+    click.echo(f"The old {role} token is refused. Save the pool again: `licraft pool save`.")
+
+
+def _users(pool: FolderPool, roles: tuple[str, ...]) -> Users:
+    """Ask each server who has used the old tokens of some roles."""
+    found = Users(doubts=[f"{name} is not asked: it is not in the folder" for name in pool.missing])
+    latest: dict[tuple[str, str], User] = {}
+    uses: list[User] = []
+    for server in pool.servers:
+        old = {fingerprint(text) for role in roles for text in server.tokens(role)[1:]}
+        for name, url in pool.urls_of(server).items():
+            try:
+                told = pool.credentials(name, url)
+            except PoolUnavailable as fault:
+                found.doubts.append(f"{name} does not answer: {fault}")
+                continue
+            if told is None:
+                found.doubts.append(f"{name} runs a release that notes no uses")
+                continue
+            noted = [each for each in told.tokens if each.old and each.role in roles]
+            if old - {each.fingerprint for each in noted}:
+                found.doubts.append(f"{name} has not got the new token: `licraft deploy`")
+            for each in noted:
+                found.since = max(found.since, each.since)
+                uses += [User(each.role, u.address, u.host, u.time, name) for u in each.uses]
+                if each.truncated:
+                    found.doubts.append(f"{name} knows the last {len(each.uses)} addresses only")
+    for use in sorted(uses, key=lambda use: use.time):
+        before = latest.pop((use.role, use.address), use)
+        latest[use.role, use.address] = replace(use, host=use.host or before.host)
+    found.users = [*reversed(latest.values())]
+    return found

@@ -1,0 +1,310 @@
+"""`licraft deploy`, `renew` and `token` with real servers that run from their folder."""
+
+import json
+import os
+import re
+import signal
+import ssl
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+
+import httpx
+import pytest
+from support.processes import ServerPool, wait_for
+
+from licraft.client import Client
+from licraft.configuration.authority import (
+    HTTPS_VALIDITY,
+    VALIDITY,
+    Certificate,
+    issue,
+    make_authority,
+)
+from licraft.errors import NotAuthorized, PoolUnavailable
+
+pytest_plugins = ["support.pool_fixtures"]
+pytestmark = pytest.mark.timeout(180)
+
+
+def run(pool, *words, status=0):
+    """All that a command prints, in the pool's folder; it gets no token but the folder's."""
+    done = pool.licraft(*words, token="", timeout_s=150)
+    assert done.returncode == status, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def text(pool, name):
+    return (pool.directory / name).read_text()
+
+
+def wait_for_log(pool, name, pattern):
+    log = pool.directory / f"{name}.log"
+    wait_for(lambda: log.exists() and re.search(pattern, log.read_text()), 30, pattern)
+
+
+def write(pool, stem, certificate):
+    (pool.directory / f"{stem}.crt").write_text(certificate.cert)
+    (pool.directory / f"{stem}.key").write_text(certificate.key)
+
+
+def ago(validity, days_left):
+    return datetime.now(UTC) - validity + timedelta(days=days_left)
+
+
+def day(days_left):
+    return (datetime.now(UTC) + timedelta(days=days_left)).date().isoformat()
+
+
+def trouble(pool):
+    return [line for name in pool.names for line in pool.get(name, "/v1/pool")["trouble"]]
+
+
+@contextmanager
+def holding(pool, **options):
+    """A program with a seat at each server, which it must not lose."""
+    lost, urls = [], list(pool.urls.values())
+    clients = [Client(urls[n:] + urls[:n], pool.client, **options) for n in range(len(urls))]
+    try:
+        seats = [client.checkout("cad", wait=20, on_lost=lost.append) for client in clients]
+        yield
+        assert lost == []
+        assert [seat.valid for seat in seats] == [True] * len(seats)
+    finally:
+        for client in clients:
+            client.close()
+
+
+@pytest.fixture
+def old_pool(tmp_path):
+    """Make a pool with https whose certificates all end in so many days; it does not run yet."""
+    made = []
+
+    def make(days_left, servers=3):
+        pool = ServerPool(tmp_path / "pool", servers, ttl_s=20.0)
+        made.append(pool)
+        authority = make_authority("acme", ago(VALIDITY, days_left))
+        write(pool, "ca", authority)
+        for name in pool.names:
+            write(pool, name, issue(authority, name, "127.0.0.1", ago(VALIDITY, days_left)))
+            began = ago(HTTPS_VALIDITY, days_left)
+            write(pool, f"{name}-https", issue(authority, name, "127.0.0.1", began, https=True))
+            tls = f"tls: {{cert: {name}-https.crt, key: {name}-https.key}}"
+            config = re.sub(r"(?m)^(api: .*)}", rf"\1, {tls}}}", text(pool, f"{name}.yaml"))
+            (pool.directory / f"{name}.yaml").write_text(config.replace("http:", "https:"))
+            (pool.directory / f"{name}-https.key").chmod(0o600)
+            pool.urls[name] = pool.urls[name].replace("http:", "https:")
+        trust(pool, "ca.crt")
+        return pool
+
+    yield make
+    for pool in made:
+        print(pool.logs())
+        pool.close()
+
+
+def trust(pool, name):
+    """Have the test's own requests go by the authorities of a file, as it is now."""
+    context = ssl.create_default_context(cadata=text(pool, name))
+    for url in pool.urls.values():
+        if url in pool._http:
+            pool._http[url].close()
+        pool._http[url] = httpx.Client(base_url=url, verify=context, trust_env=False)
+
+
+def started(pool):
+    pool.start()
+    pool.wait_ready()
+    pool.install({"cad": 30})
+    return pool
+
+
+def carried(pool, name, tmp_path):
+    """A copy of a file of the folder, as a program carries it."""
+    copy = tmp_path / "carried.crt"
+    copy.write_text(text(pool, name))
+    return copy
+
+
+# --- Certificates ---
+
+
+def test_all_certificates_are_renewed_while_programs_work(old_pool, tmp_path):
+    pool = started(old_pool(20))
+    for what in ("peer certificate (", "authority in `peer_tls.ca` (", "certificate in `api.tls`"):
+        wait_for_log(pool, "beta", rf"{re.escape(what)}.* expires on {day(20)}")
+    assert "expires on" in str(trouble(pool))
+    old = carried(pool, "ca.crt", tmp_path)
+    with holding(pool, verify=old):
+        said = run(pool, "renew")
+        assert f"the new ca.crt: their old copy does not count after {day(20)}" in said
+        assert said.count("reloaded") == 3
+        trust(pool, "ca.crt")
+        wait_for(lambda: not trouble(pool), 20, "no warning is left")
+        for name in pool.names:
+            wait_for_log(pool, name, r"(?s)SIGHUP.*connected to")
+        with Client(list(pool.urls.values()), pool.client, verify=old) as late:
+            assert late.checkout("cad", wait=10).valid
+    authority = text(pool, "ca.crt")
+    assert "their old copy" in run(pool, "renew"), "the second run tells it again"
+    assert text(pool, "ca.crt") == authority
+
+
+def test_a_pool_whose_certificates_have_expired_comes_back(old_pool, tmp_path):
+    pool = old_pool(-2, servers=2)
+    pool.start()
+    for name in pool.names:
+        wait_for_log(pool, name, rf"peer certificate \(.*{name}.crt\) has expired on {day(-2)}")
+    old = carried(pool, "ca.crt", tmp_path)
+    assert "certificate has expired" in run(pool, "deploy", status=2)
+    run(pool, "renew")
+    trust(pool, "ca.crt")
+    pool.wait_ready()
+    with Client(pool.urls["alpha"], pool.client, verify=old) as program:
+        with pytest.raises(PoolUnavailable, match=f"in {old} has expired on {day(-2)}"):
+            program.pool()
+        carried(pool, "ca.crt", tmp_path)
+        assert program.pool().pool == "acme"
+
+
+@pytest.mark.long
+def test_a_lost_authority_is_replaced_while_programs_work(old_pool, tmp_path):
+    pool = started(old_pool(400))
+    old = {name: text(pool, name) for name in ("ca.crt", "gamma.crt", "gamma.key")}
+    (pool.directory / "ca.key").unlink()
+    assert "--new-authority" in run(pool, "renew", status=2)
+    with holding(pool, verify=carried(pool, "ca.crt", tmp_path)):
+        said = run(pool, "renew", "--new-authority")
+        assert "Give programs ca-both.crt" in said
+        assert f"before {day(400)}" in said
+        assert old["ca.crt"] not in text(pool, "ca.crt")
+        assert "programs without ca-both.crt lose their seats" in run(pool, "renew", status=1)
+        trust(pool, "ca-both.crt")
+        carried(pool, "ca-both.crt", tmp_path)
+        run(pool, "renew", "--yes")
+        trust(pool, "ca.crt")
+        pool.wait_ready()
+    assert not (pool.directory / "ca-both.crt").exists()
+
+    pool.stop("gamma")
+    for name, content in old.items():
+        (pool.directory / name).write_text(content + text(pool, name) * (name == "ca.crt"))
+    pool.start("gamma")
+    wait_for_log(pool, "alpha", "refused the certificate")
+
+
+def test_a_reload_keeps_the_certificate_if_the_new_one_would_be_refused(make_pool):
+    pool = make_pool({"cad": 3}, servers=1)
+    authority = Certificate(text(pool, "ca.crt"), text(pool, "ca.key"))
+    write(pool, "alpha", issue(authority, "alpha", "127.0.0.1", ago(VALIDITY, -1)))
+    pool.processes["alpha"].process.send_signal(signal.SIGHUP)
+    (line,) = wait_for(lambda: trouble(pool), 10, "it is told")
+    assert re.search("stay as they were: .*alpha.crt: certificate has expired", line)
+    run(pool, "renew")
+    assert trouble(pool) == []
+
+
+# --- Tokens ---
+
+
+def test_a_token_is_changed_and_its_last_users_are_shown(make_pool):
+    pool = make_pool({"cad": 30}, ttl_s=6.0)
+    assert "no old token" in run(pool, "token", "users")
+    assert "comes first" in run(pool, "token", "forget", "client", status=2)
+    old = pool.client
+    seat = pool.checkout("beta")["token"]
+    assert pool.status_of("beta", seat) == "renewed"  # The server knows this head by now.
+    said = run(pool, "token", "new", "client")
+    new = text(pool, "client.token").split()[0]
+    assert text(pool, "client.token").split() == [new, old]
+    assert new not in said
+    assert "nobody has used" in run(pool, "token", "users")
+
+    def users():
+        found = json.loads(run(pool, "token", "users", "--json"))["users"]
+        return {user["address"]: (user["role"], user["host"], user["server"]) for user in found}
+
+    def checkout(address, token):
+        transport = httpx.HTTPTransport(local_address=address)
+        with httpx.Client(transport=transport, trust_env=False) as http:
+            body = {"feature": "cad", "client": {"host": f"ws{address[-1]}"}}
+            headers = {"authorization": f"Bearer {token}"}
+            url = f"{pool.urls['gamma']}/v1/authorizations"
+            assert http.post(url, json=body, headers=headers).status_code == 201
+
+    pool.heartbeat("beta", seat)
+    for address, token in (("127.0.0.2", old), ("127.0.0.3", old), ("127.0.0.4", new)):
+        checkout(address, token)  # The first two have the same head.
+    assert users() == {
+        "127.0.0.1": ("client", "", "beta"),
+        "127.0.0.2": ("client", "ws2", "gamma"),
+        "127.0.0.3": ("client", "ws3", "gamma"),
+    }
+    said = run(pool, "token", "forget", "client", status=1)
+    assert re.search(r"client +127.0.0.3 +ws3 .* ago +gamma", said)
+    assert "still in use" in said
+    assert pool.checkout("alpha").status == 201
+
+    pool.client = new
+    with holding(pool):
+        run(pool, "token", "forget", "client", "--yes")
+        for url in pool.urls.values():
+            with Client(url, old) as late, pytest.raises(NotAuthorized):
+                late.pool()
+
+
+def test_an_unused_token_is_forgotten_without_a_question_if_all_servers_say_so(make_pool):
+    pool = make_pool({"cad": 3})
+    run(pool, "token", "new", "admin")
+    assert "too short to see all" in run(pool, "token", "forget", "admin", status=1)
+    for name in pool.names:
+        config = pool.directory / f"{name}.yaml"
+        short = config.read_text().replace("lease: 3s\nttl: 60s", "lease: 50ms\nttl: 200ms")
+        before = config.stat()
+        config.write_text(short)
+        os.utime(config, ns=(before.st_atime_ns, before.st_mtime_ns))
+    pool.kill("gamma")
+    assert "gamma does not answer" in run(pool, "token", "forget", "admin", status=1)
+    assert "gamma does not answer" in run(pool, "token", "users", status=3)
+    pool.start("gamma")
+    pool.wait_ready()
+    wait_for(lambda: not pool.licraft("token", "forget", "admin", token="").returncode, 20, "done")
+    assert [pool.get(name, "/v1/pool").status for name in pool.names] == [401] * 3
+
+
+# --- Configurations ---
+
+
+def change(pool, name, old, new):
+    (pool.directory / f"{name}.yaml").write_text(text(pool, f"{name}.yaml").replace(old, new))
+
+
+@pytest.mark.long
+def test_servers_are_restarted_one_by_one_and_the_leader_last(make_pool):
+    pool = make_pool({"cad": 30}, ttl_s=20.0)
+    assert run(pool, "deploy").count("reloaded") == 3
+    assert pool.ask("alpha", "POST", "/v1/leader", {"server": "gamma"}).status == 200
+    wait_for(lambda: pool.leader() == "gamma", 20, "gamma leads")
+    for name in pool.names:
+        change(pool, name, "log: {", "log: {format: text, ")
+    assert run(pool, "deploy", "--dry-run").count("would be restarted") == 3
+    with holding(pool):
+        said = run(pool, "deploy")
+    assert re.findall(r"(\w+): got \w+.yaml; restarted", said) == ["beta", "alpha", "gamma"]
+    for name in pool.names:
+        assert f"INFO licraft: {name} serves on" in text(pool, f"{name}.log")
+    assert run(pool, "deploy").count("reloaded") == 3
+
+
+def test_restarts_end_at_the_first_server_that_does_not_serve_again(make_pool):
+    pool = make_pool({"cad": 30}, ttl_s=20.0)
+    wait_for(lambda: pool.leader() != "gamma", 30, "gamma is the first to be restarted")
+    first = "gamma"
+    for name in pool.names:
+        change(pool, name, "level: info", "level: debug")
+    (pool.directory / f"data/{first}/journal").unlink()
+    (pool.directory / f"data/{first}/journal").mkdir()
+    with holding(pool):
+        assert f"{first} does not serve: it has ended" in run(pool, "deploy", status=3)
+        assert "not running: restart the others by" in run(pool, "deploy", status=3)
+    others = [name for name in pool.names if name != first]
+    assert [text(pool, f"{name}.log").count("serves on") for name in others] == [1, 1]
