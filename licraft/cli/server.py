@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -73,6 +74,11 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path) -> None:
             ListedServer(s.name, s.url, s.peer)
             for s in seen.servers
             if s.name != name and s.state != "removing"
+        )
+        # The new server speaks https if the others do, with certificates of the pool's own.
+        https = (s for s in present if s.api.startswith("https:"))
+        planned = replace(
+            planned, https=any((directory / f"{s.name}-https.crt").exists() for s in https)
         )
         files = write_joining(directory, seen.pool, present, planned, datetime.now(UTC))
         for file in files:

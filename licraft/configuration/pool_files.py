@@ -50,11 +50,12 @@ class PlannedServer:
     host: str
     api_port: int
     peer_port: int
+    https: bool = False
 
     @property
     def api_url(self) -> str:
         """The URL for clients."""
-        return f"http://{HostPort(self.host, self.api_port)}"
+        return f"http{'s' * self.https}://{HostPort(self.host, self.api_port)}"
 
     @property
     def peer(self) -> str:
@@ -185,7 +186,8 @@ def write_joining(
             [f"found {written[0]}, and nothing is overwritten: move {new.name}'s files away"],
         )
     with authority_in(directory) as authority:
-        files = [*_identity(authority, new, now), *units, PoolFile(names[2], config)]
+        https = _https(authority, new.name, new.host, now) if new.https else []
+        files = [*_identity(authority, new, now), *https, *units, PoolFile(names[2], config)]
         (directory / _data_dir(new)).mkdir(parents=True, mode=0o700, exist_ok=True)
         for file in files:
             write_new(directory / file.name, file.text, file.mode)
@@ -212,11 +214,7 @@ def write_https(directory: Path, server: str, now: datetime) -> list[Path]:
     """
     host = url(load_settings(directory / f"{server}.yaml", {}).own.api).host
     with authority_in(directory) as authority:
-        certificate = issue(authority, server, host, now, https=True)
-        files = [
-            PoolFile(f"{server}-https.crt", certificate.cert),
-            PoolFile(f"{server}-https.key", certificate.key, 0o600),
-        ]
+        files = _https(authority, server, host, now)
         for file in files:
             aside = directory / f"{file.name}.new"
             aside.unlink(missing_ok=True)
@@ -258,6 +256,15 @@ def _identity(authority: Certificate, server: PlannedServer, now: datetime) -> I
     yield PoolFile(f"{server.name}.key", certificate.key, 0o600)
 
 
+def _https(authority: Certificate, server: str, host: str, now: datetime) -> list[PoolFile]:
+    """The certificate that a server shows to programs, and its key."""
+    certificate = issue(authority, server, host, now, https=True)
+    return [
+        PoolFile(f"{server}-https.crt", certificate.cert),
+        PoolFile(f"{server}-https.key", certificate.key, 0o600),
+    ]
+
+
 def _unit(server: PlannedServer) -> PoolFile:
     return PoolFile(f"{server.name}.service", unit_of(server.name))
 
@@ -278,6 +285,7 @@ def _configuration(
         name=server.name,
         data_dir=_data_dir(server),
         api_listen=_quoted(server.listener(server.api_port)),
+        tls=_TLS.format(name=server.name) if server.https else "",
         servers=_lines(listed),
         peer_listen=_quoted(server.listener(server.peer_port)),
         tokens=_TOKENS if tokens else _NO_TOKENS,
@@ -324,6 +332,8 @@ _SECRET = """\
 pool_secret: pool.secret
 """
 
+_TLS = ", tls: {{cert: {name}-https.crt, key: {name}-https.key}}"
+
 _TOKENS = """\
 # Access tokens: with `admin` one may change the pool, with `client` check out seats.
 tokens: {admin: admin.token, client: client.token}
@@ -347,7 +357,7 @@ data_dir: {data_dir}
 
 # Where clients and administrators connect. For a pool beyond one trusted network
 # add `tls: {{cert: FILE, key: FILE}}` here and write https:// in `servers` below.
-api: {{listen: {api_listen}}}
+api: {{listen: {api_listen}{tls}}}
 
 # All servers of the pool, the same list in every configuration. The first server that is
 # up and current leads. Once the pool is formed its own list counts, which

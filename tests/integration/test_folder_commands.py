@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 
 import httpx
 import pytest
-from support.processes import ServerPool, wait_for
+from support.processes import ServerPool, free_ports, wait_for
 
 from licraft.client import Client
 from licraft.configuration.authority import (
@@ -203,6 +203,25 @@ def test_a_reload_keeps_the_certificate_if_the_new_one_would_be_refused(make_poo
     assert trouble(pool) == []
 
 
+def test_a_server_that_is_added_speaks_https_and_gets_the_next_token(old_pool):
+    pool = started(old_pool(400, servers=1))
+    api, peer = free_ports(2)
+    run(pool, "server", "add", "beta", f"127.0.0.1:{api}:{peer}", "--ca", "ca.crt")
+    pool.urls["beta"] = f"https://127.0.0.1:{api}"
+    trust(pool, "ca.crt")
+    assert "beta: does not run here" in run(pool, "deploy")
+    pool.start("beta")
+    pool.wait_ready("beta")
+    run(pool, "token", "new", "client")
+    assert (
+        pool.ask("beta", "GET", "/v1/pool", token=text(pool, "client.token").split()[0]).status
+        == 200
+    )
+    run(pool, "server", "remove", "beta", "--no-wait", "--dir", ".", "--ca", "ca.crt")
+    assert list(pool.directory.glob("beta*.*")) == [pool.directory / "beta.log"]
+    assert len(list(pool.directory.glob("removed/beta*"))) == 5
+
+
 # --- Tokens ---
 
 
@@ -286,7 +305,7 @@ def test_servers_are_restarted_one_by_one_and_the_leader_last(make_pool):
     wait_for(lambda: pool.leader() == "gamma", 20, "gamma leads")
     for name in pool.names:
         change(pool, name, "log: {", "log: {format: text, ")
-    assert run(pool, "deploy", "--dry-run").count("would be restarted") == 3
+    assert run(pool, "deploy", "--dry-run").count("restarted (dry run)") == 3
     with holding(pool):
         said = run(pool, "deploy")
     assert re.findall(r"(\w+): got \w+.yaml; restarted", said) == ["beta", "alpha", "gamma"]

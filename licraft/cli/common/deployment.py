@@ -78,9 +78,17 @@ class Deployment:
         found = []
         for server in reversed(self._servers):
             try:
-                found.append(self._machine(server))
+                machine = self._machine(server)
             except MachineFault as fault:
                 self._missed[server.name] = fault.message
+                continue
+            if machine.state is State.STOPPED and server.name in self._pool.states:
+                self._missed[server.name] = (
+                    "it runs, but neither as a service nor here from the folder: stop it, or give"
+                    " it its files yourself"
+                )
+            else:
+                found.append(machine)
         if not found:
             self.check_all_reached("nothing was changed")
         leader = self._pool.view.leader if self._pool.view else None
@@ -115,7 +123,7 @@ class Deployment:
         plan = {machine: self._action(machine, start, restart) for machine in machines}
         if dry_run:
             for machine, action in plan.items():
-                _tell(machine, f"would be {action.value}".replace("be not", "not be"))
+                _tell(machine, f"{action.value} (dry run)")
             self.check_all_reached("nothing was changed")
             return
         # In a pool that stands still no server serves until others have their files, too.

@@ -1,11 +1,13 @@
 """What people are told about connections that failed."""
 
 import ssl
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from licraft.client.connection import Broken
 from licraft.client.faults import in_words
+from licraft.configuration.authority import VALIDITY, make_authority
 
 
 def certificate(code: int, message: str = "") -> ssl.SSLError:
@@ -39,6 +41,20 @@ def test_the_cause_is_found_below_what_libraries_make_of_it(cause, words):
     error = RuntimeError(f"x {cause}")
     error.__context__ = below
     assert words in in_words(error)
+
+
+@pytest.mark.parametrize(
+    ("days_left", "words"),
+    [
+        ([5], "the server's certificate has expired: renew it there"),
+        ([-5], "the authority in my.crt has expired on"),
+        ([5, -5], "the server's certificate has expired, or an authority in my.crt has, on"),
+    ],
+)
+def test_an_expired_authority_is_not_the_fault_of_the_server(days_left, words):
+    began = [datetime.now(UTC) - VALIDITY + timedelta(days=days) for days in days_left]
+    text = "".join(make_authority("acme", then).cert for then in began)
+    assert words in in_words(certificate(10), ssl.create_default_context(cadata=text), "my.crt")
 
 
 def test_a_server_that_hangs_up_may_expect_something_else():

@@ -1,0 +1,76 @@
+"""`licraft deploy` on machines that `operations.rst` does not show; `hosts` stands in for them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from docs.page import Command
+from docs.reader import Reader
+
+UNIT = Path(__file__).resolve().parents[2] / "debian/licraft.service"
+
+
+def follow(tmp_path, *steps):
+    """Type commands, each with its output and perhaps its exit status."""
+    folder, notes = tmp_path / "my pools", tmp_path / "notes"
+    folder.mkdir()
+    notes.mkdir()
+    with Reader("deploy", folder, notes) as reader:
+        reader.follow([Command(number, *step) for number, step in enumerate(steps)])
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(tmp_path):
+    follow(
+        tmp_path,
+        ("licraft init pool --pool acme --server alpha=10.0.0.11:7700:7800",),
+        (f"scp {UNIT} alpha:/etc/systemd/system/licraft.service",),
+        (
+            "licraft deploy --dir pool --ssh '{name}'",
+            "licraft: pool/vendor.pub does not exist: alpha grants no seats of that vendor\n"
+            "alpha: got admin.token, alpha.crt, alpha.key, ca.crt and 3 more; started",
+        ),
+        (
+            "ssh alpha 'cd /etc/licraft; stat -c \"%a %U %G\" * | uniq; echo *'",
+            "640 root licraft\n"
+            "admin.token alpha.crt alpha.key ca.crt client.token pool.secret server.yaml",
+        ),
+        ("licraft vendor keygen vendor && cp vendor/vendor.pub pool/other.pub",),
+        ("sed -i 's/vendor.pub/other.pub/' pool/alpha.yaml",),
+        ("licraft deploy --dir pool", "alpha: got other.pub and server.yaml; reloaded"),
+        ("cat pool/ca.key >> pool/ca.crt",),
+        ("licraft deploy --dir pool", "...has the key of ca.key, which no server gets", 2),
+        ("licraft init new --pool other --server beta=10.0.0.12:7700:7800",),
+        (
+            "licraft deploy --dir new --ssh alpha",
+            "...alpha runs the server alpha of the pool acme: ...\n...nothing was changed",
+            3,
+        ),
+        ("test ! -e new/ssh.txt",),
+    )
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(tmp_path):
+    servers = " ".join(f"--server {n}=10.0.0.1{at}:7700:7800" for at, n in enumerate("abc", 1))
+    follow(
+        tmp_path,
+        (f"licraft init pool {servers} && licraft vendor keygen v && cp v/vendor.pub pool",),
+        ("licraft deploy c --dir pool --ssh '{name}'", "c: ...serves when more than half..."),
+        ("licraft deploy a b --dir pool", "b: got ...; started\na: got ...; started"),
+        ("ssh c 'systemctl stop licraft; rm -r /opt/licraft /etc/systemd/system/licraft.*'",),
+        (
+            "licraft token new client --dir pool",
+            "...\n...: got client.token; reloaded\n...: got client.token; reloaded\n"
+            "licraft: c: c has no /opt/licraft/bin/licraft, ...\n"
+            "licraft: c not reached: ... `licraft deploy c --dir pool`",
+            3,
+        ),
+        ("licraft renew --new-authority --dir pool", "...\n...nothing was changed...", 3),
+        ("licraft deploy --restart --dir pool", "...\n...no server is restarted...", 3),
+        ("licraft deploy b --restart --dir pool", "b: restarted"),
+    )

@@ -1,0 +1,137 @@
+"""The files of a pool's folder when certificates and tokens are renewed, and their notices."""
+
+import stat
+from contextvars import copy_context
+from dataclasses import replace
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from cryptography import x509
+
+from licraft.api.access import Tokens
+from licraft.api.calls import CLIENT_CALLS
+from licraft.api.credentials import MAX_ADDRESSES, CredentialsInUse
+from licraft.configuration.authority import issue, make_authority
+from licraft.configuration.pool_files import PoolPlan, authority_in, local_servers, write_pool
+from licraft.configuration.pool_folder import add_token, read_servers
+from licraft.configuration.renewal import Renewal
+from licraft.errors import SettingsError
+from licraft.machine.certificates import Expiries
+from licraft.server.clients.access_rules import CALLER
+
+NOW = datetime(2026, 5, 1, tzinfo=UTC)
+
+
+@pytest.fixture
+def folder(tmp_path):
+    write_pool(tmp_path, PoolPlan("acme", local_servers(2, 7700)), NOW)
+    return tmp_path
+
+
+def renewal(folder, days=0):
+    return Renewal(folder, read_servers(folder), NOW + timedelta(days=days))
+
+
+def with_https(folder, stem, certificate=None):
+    config = folder / "alpha.yaml"
+    tls = f"7700, tls: {{cert: {stem}.crt, key: {stem}.key}}}}"
+    text = config.read_text().replace("7700}", tls)
+    config.write_text(text.replace("http://127.0.0.1:7700", "https://127.0.0.1:7700"))
+    if certificate:
+        (folder / f"{stem}.crt").write_text(certificate.cert)
+        (folder / f"{stem}.key").write_text(certificate.key)
+
+
+def read(path):
+    return x509.load_pem_x509_certificate(path.read_bytes())
+
+
+@pytest.mark.parametrize(("days", "renewed"), [(2800, False), (2850, True)])
+def test_the_authority_is_renewed_when_https_would_outlast_it(folder, days, renewed):
+    old = read(folder / "ca.crt")
+    assert (renewal(folder, days).renew_authority() is not None) is renewed
+    assert (read(folder / "ca.crt") != old) is renewed
+    list(renewal(folder, days).renew_peers())
+    for authority in (old, read(folder / "ca.crt")):
+        read(folder / "beta.crt").verify_directly_issued_by(authority)
+
+
+def test_a_renewed_certificate_keeps_its_names_and_its_key_the_mode(folder):
+    alias = x509.DNSName("licenses.example.com")
+    with authority_in(folder) as authority:
+        with_https(folder, "web", issue(authority, "alpha", "127.0.0.1", NOW, also=[alias]))
+    (folder / "web.key").chmod(0o644)
+    assert [file.name for file, _ in renewal(folder).renew_https()] == ["web.crt"]
+    names = read(folder / "web.crt").extensions.get_extension_for_class(x509.SubjectAlternativeName)
+    assert alias in names.value
+    assert stat.S_IMODE((folder / "web.key").stat().st_mode) == 0o640
+
+
+def test_a_certificate_of_another_authority_stays(folder):
+    bought = issue(make_authority("acme", NOW), "alpha", "127.0.0.1", NOW, https=True)
+    with_https(folder, "web", bought)
+    assert list(renewal(folder).renew_https()) == []
+    assert list(renewal(folder).foreign_https()) == [("alpha", NOW + timedelta(days=820))]
+    renewal(folder).add_authority()
+    assert (folder / "web.crt").read_text() == bought.cert
+    assert not (folder / "ca-both.crt").exists()
+
+
+def test_no_authority_is_replaced_under_programs_that_see_the_peer_certificate(folder):
+    with_https(folder, "alpha")
+    before = (folder / "ca.key").read_text()
+    with pytest.raises(SettingsError, match="programs would be locked out"):
+        renewal(folder).add_authority()
+    assert (folder / "ca.key").read_text() == before
+
+
+def test_a_key_of_another_authority_signs_nothing(folder):
+    (folder / "ca.key").write_text(make_authority("acme", NOW).key)
+    with pytest.raises(SettingsError, match=r"ca\.key does not belong to ca\.crt"):
+        renewal(folder).renew_authority()
+
+
+def test_only_configurations_count_as_servers(folder):
+    (folder / "policy.yaml").write_text("number: 1\nrules: []\n")
+    assert [server.name for server in read_servers(folder)] == ["alpha", "beta"]
+    (folder / "alpha (copy).yaml").write_text((folder / "alpha.yaml").read_text())
+    with pytest.raises(SettingsError, match="move one of them away"):
+        read_servers(folder)
+
+
+def test_a_token_goes_before_those_of_a_file_from_windows(folder):
+    (folder / "client.token").write_bytes("the-old-one\r\n".encode("utf-16"))
+    assert add_token(read_servers(folder), "client") == [folder / "client.token"]
+    assert (folder / "client.token").read_text().split()[1:] == ["the-old-one"]
+
+
+def test_the_log_names_a_certificate_as_its_day_nears_and_at_each_reload(caplog):
+    expiries, told = Expiries(), []
+    expiries.note("a.crt", 40 * 86_400)
+    for day in range(43):
+        caplog.clear()
+        if day == 20:
+            expiries.note("a.crt", 40 * 86_400)
+        expiries.tell(day * 86_400)
+        told += [40 - day for _ in caplog.records]
+    assert told == [30, 20, 14, 7, 1, 0]
+
+
+def test_the_uses_of_an_old_token_are_bounded_and_others_are_not_noted():
+    class Answering:
+        def __init__(self, call):
+            self.call = call
+
+    inner = replace(CLIENT_CALLS[0], ask=lambda *_: "answer")
+    usual, credentials = Answering(inner), CredentialsInUse()
+    tokens = Tokens(frozenset("a"), frozenset("no"), old=frozenset("o"))
+    credentials.accept(tokens)
+    assert credentials.endpoint(usual, b"Bearer n", Answering) is usual
+    noting = credentials.endpoint(usual, b"bearer  o", Answering)
+    for number in range(MAX_ADDRESSES + 1):
+        context = copy_context()
+        context.run(CALLER.set, str(number))
+        assert context.run(noting.call.ask, None, None, {}) == "answer"
+    credentials.accept(tokens)  # A reload forgets nobody.
+    (old,) = [token for token in credentials.call().ask(None, None, {}).tokens if token.old]
+    assert (len(old.uses), old.uses[-1].address, old.truncated) == (MAX_ADDRESSES, "1", True)
