@@ -1,7 +1,7 @@
-"""Tells administrators the tokens and certificates in use, and who still sends an old token.
+"""Tells administrators the tokens and certificates in use, and the users of old tokens.
 
-A request with an old token is answered by an endpoint of its own, which notes the caller. So all
-other requests cost what they cost without this module.
+A request with an old token is answered by an endpoint of its own, which notes the caller. So
+other requests are no slower for it.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class CredentialsInUse:
         self._old: dict[bytes, _OldToken] = {}
 
     def accept(self, tokens: Tokens | None) -> None:
-        """Go by other tokens; the uses of those that stay old are kept."""
+        """Go by other tokens; a token that stays old keeps its uses."""
         self._tokens = tokens
         old = (token.encode() for token in (tokens.old if tokens else ()))
         self._old = {token: self._old.get(token) or _OldToken() for token in old}
@@ -112,7 +112,7 @@ class CredentialsInUse:
             method="GET",
             path="/v1/credentials",
             access=Access.ADMIN,
-            summary="The tokens and certificates of this server, and who still uses an old token",
+            summary="The tokens and certificates of this server, and the users of old tokens",
             ask=lambda *_: self._view(),
             answers={200: Credentials},
             problems={},

@@ -53,7 +53,7 @@ COMMANDS = {
     "init": "Write the files of a new pool.",
     "deploy": "Give the servers their files from the pool's folder.",
     "renew": "Renew the pool's certificates, and give them to its servers.",
-    "token": "Change an access token, and see who still uses the old one.",
+    "token": "Change an access token, and list the users of the old one.",
     "run": "Run one license server in the foreground.",
     "demo": "Try licraft: run a whole pool on this machine.",
 }

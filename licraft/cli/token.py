@@ -55,7 +55,7 @@ class Users:
 
 @click.group()
 def token() -> None:
-    """Change an access token, and see who still uses the old one."""
+    """Change an access token, and list the users of the old one."""
 
 
 @token.command()
@@ -87,7 +87,7 @@ def new(role: str, directory: Path, ca: Path | None) -> None:
 @folder_options
 @as_json_option
 def users(directory: Path, ca: Path | None, as_json: bool) -> int:
-    """Show who still uses an old access token, at all servers.
+    """List the machines that still use an old access token, at all servers.
 
     A server notes the last use from each address, since it got the new token or was started.
     Exit status 3 if the list may lack somebody.
@@ -145,7 +145,7 @@ def forget(role: str, yes: bool, directory: Path, ca: Path | None) -> None:
 
 
 def _users(pool: FolderPool, roles: tuple[str, ...]) -> Users:
-    """Ask each server who has used the old tokens of some roles."""
+    """Ask each server for the users of the old tokens of some roles."""
     found = Users(doubts=[f"{name} is not asked: it is not in the folder" for name in pool.missing])
     latest: dict[tuple[str, str], User] = {}
     uses: list[User] = []
