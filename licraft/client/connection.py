@@ -94,7 +94,8 @@ class Connection:
 
     def close(self) -> None:
         """Close the connection, without waiting for the server."""
-        self._writer.close()
+        if not self._writer.is_closing():  # Python 3.11.2 cannot abort TLS that was closed twice.
+            self._writer.close()
         self._writer.transport.abort()  # By TLS, `close` alone waits for the server's farewell.
 
     def _send(self, request: h11.Request, content: bytes) -> None:
