@@ -17,7 +17,13 @@
 #ifndef LICRAFT_H
 #define LICRAFT_H
 
-#if defined LICRAFT_PRIVATE && defined __GNUC__ && !defined _WIN32
+#include <stdint.h>
+
+#if defined LICRAFT_SHARED && defined _WIN32
+#define LICRAFT_API __declspec(dllexport)
+#elif defined LICRAFT_SHARED && defined __GNUC__
+#define LICRAFT_API __attribute__((visibility("default")))
+#elif defined LICRAFT_PRIVATE && defined __GNUC__ && !defined _WIN32
 #define LICRAFT_API __attribute__((visibility("hidden")))
 #else
 #define LICRAFT_API
@@ -42,14 +48,115 @@ enum {
     LICRAFT_FAILED = 10          /* this machine has no memory or no random numbers left */
 };
 
+/* Handles are numbers, and no addresses. They may be freed in any order and more than once, and
+   used afterwards: then a seat is not held, and a client is closed. NULL counts as freed. */
+typedef struct licraft_client licraft_client;
+typedef struct licraft_seat licraft_seat;
+
+
+/* ---- Requests and events. Texts are UTF-8, and are copied. A `wait_ms` of -1 has no end. ---- */
+
+/* It grows when something is added here. licraft_version() has that of the loaded library. */
+#define LICRAFT_VERSION 2
+
+/* What has happened to a seat. Later versions may know more: ignore those. */
+enum {
+    LICRAFT_NOTHING = 0, /* nothing yet */
+    LICRAFT_GRANTED = 1,
+    LICRAFT_REFUSED = 2, /* for good: `code` and `text` say why */
+    LICRAFT_WARNING = 3, /* it ends in `left_ms`; if that is 0, a new seat is being asked for */
+    LICRAFT_RESUMED = 4, /* the warning is over */
+    LICRAFT_ENDED = 5,   /* lost for good, or given back: stop working */
+    LICRAFT_CLOSED = 6,  /* the client is closed: no more events come */
+    LICRAFT_QUEUED = 7   /* the request waits, and has a new `place` */
+};
+
+/* An event, or how a seat is now: 696 bytes on all systems, without gaps. Set `size` to
+   sizeof(licraft_report): no more is filled. New members come at the end. */
+typedef struct licraft_report {
+    uint32_t size;
+    int32_t event;
+    int32_t code;         /* LICRAFT_OK, or why it is refused or has ended */
+    int32_t held;         /* 1: work may go on */
+    uint64_t tag;         /* as given to licraft_request */
+    int64_t left_ms;      /* for how long it stays held if nothing renews it */
+    int64_t ttl_ms;       /* for how long a renewal counts */
+    int32_t place;        /* in the queue, from 1; 0: not known */
+    int32_t license_days; /* from the grant to the license's last day; -1: not known, or none */
+    char server[136];     /* the name of the server that has it; empty for an offline seat */
+    char text[512];       /* one line for people */
+} licraft_report;
+
+LICRAFT_API uint32_t licraft_version(void);
+
+/* A client without settings; NULL if there is no memory. licraft_close ends it. */
+LICRAFT_API licraft_client *licraft_new(void);
+
+/* Give a setting, before the first request. A `value` of NULL changes nothing.
+
+       servers      URLs separated by commas; else the variable LICRAFT_SERVERS
+       token        the access token; without this and `servers`: LICRAFT_TOKEN
+       vendor_key   the text of vendor.pub: servers have to prove their license. Up to 5 keys, in
+                    one text or in several calls
+       ca_file      certificate authorities (PEM) for https; else the system's
+       grace        for how many seconds to ask for a new seat when the time of one has run out
+       app, user, host, project, display   for administrators and policies
+
+   Returns LICRAFT_OK or LICRAFT_INVALID. There is no need to look: after a wrong name or value each
+   request is refused, with the reason. */
+LICRAFT_API int32_t licraft_set(licraft_client *client, const char *name, const char *value);
+
+/* Ask for `count` seats of a feature. `cad,sim=2` asks for several features, all or none: then the
+   handle is for all of them, and a name without a number has `count`. `version` is the program's
+   version, or NULL. Offline seats of this machine come first.
+
+   Returns at once, and NULL only without memory or with a closed client. GRANTED or REFUSED follows
+   within `wait_ms` and some 4 s. Free the handle in any case: licraft_checkin or licraft_release. */
+LICRAFT_API licraft_seat *licraft_request(licraft_client *client, const char *features,
+                                          int32_t count, const char *version, int64_t wait_ms,
+                                          uint64_t tag);
+
+/* Whether work may go on: 1 or 0. It waits up to `wait_ms` only while that is not decided: during
+   the request, and while a new seat is asked for after the machine has slept. `report` may be NULL;
+   its `event` is the latest one, which licraft_next still gets. */
+LICRAFT_API int32_t licraft_held(licraft_seat *seat, int64_t wait_ms, licraft_report *report);
+
+/* Fetch the oldest event of a client's seats, and return its `event`: LICRAFT_NOTHING after
+   `wait_ms` or licraft_wake. The other members say how the seat is now. A seat that was freed has
+   no events. Fetching is optional: only the latest few events of each seat are kept. */
+LICRAFT_API int32_t licraft_next(licraft_client *client, int64_t wait_ms, licraft_report *report);
+
+/* Have one call of licraft_next return now; if none waits, the next one that would. */
+LICRAFT_API void licraft_wake(licraft_client *client);
+
+/* Copy a text about a granted seat into `size` bytes, with a zero at its end. Returns its length,
+   which may be more than fits, or -1 if there is none. `feature` is one of several, or NULL.
+
+       id           as administrators see it
+       version      the newest version that is licensed
+       expires      the license's last day, 2027-12-31; without `vendor_key` in its last 30 days
+       options      all options of the license code, as a JSON object
+       option.NAME  one of them
+       until        the end of an offline seat, 2027-12-31T12:00:00Z */
+LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const char *name,
+                                 char *into, int32_t size);
+
+/* Say that the program does not use a seat for now (1), or does again (0). Returns in how many
+   milliseconds the pool takes it back, after a WARNING; -1 if it does not. */
+LICRAFT_API int64_t licraft_idle(licraft_seat *seat, int32_t idle);
+
+/* As licraft_checkin, but it never waits: the client gives the seat back in the background. Both
+   also end a request. */
+LICRAFT_API void licraft_release(licraft_seat *seat);
+
+
+/* ---- Calls that wait, and a function that is called back. Handles are the same as above. ---- */
+
 /* A code from above, and one line of text for people. */
 typedef struct licraft_error {
     int code;
     char text[500];
 } licraft_error;
-
-typedef struct licraft_client licraft_client;
-typedef struct licraft_seat licraft_seat;
 
 /* Fill it with zeros, and set what you need. Texts are copied. */
 typedef struct licraft_settings {
