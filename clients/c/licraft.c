@@ -57,10 +57,9 @@
    no right to those of its parent, which are not above `inherited`. */
 static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 
-
-/* ---- The system: clock, lock, thread, and what else each has its own way for ---- */
-
 #if defined _WIN32
+
+/* ---- Windows: clock, lock, thread, names ---- */
 
 #include <process.h>
 #include <time.h>
@@ -174,8 +173,9 @@ static void host_name(char *into, size_t size) {
     const char *name = getenv("COMPUTERNAME");
     snprintf(into, size, "%s", name ? name : "");
 }
-
 #else
+
+/* ---- Linux and macOS: clock, lock, thread, names ---- */
 
 #include <fcntl.h>
 #include <pthread.h>
@@ -393,14 +393,7 @@ static void host_name(char *into, size_t size) {
     if (gethostname(into, size)) *into = 0;
     into[size - 1] = 0;
 }
-
 #endif
-
-static const char *user_name(void) {
-    const char *names[] = {"LOGNAME", "USER", "USERNAME"}, *found = NULL;
-    for (int i = 0; i < 3 && !found; i++) found = getenv(names[i]);
-    return found ? found : "";
-}
 
 
 /* ---- Texts ---- */
@@ -2275,6 +2268,12 @@ static int read_token(struct client *client, const char *token, licraft_error *e
                (!length || curl_slist_append(client->headers, header.data));
     free(header.data);
     return good ? LICRAFT_OK : fail(error, LICRAFT_FAILED, "no memory for a client");
+}
+
+static const char *user_name(void) {
+    const char *names[] = {"LOGNAME", "USER", "USERNAME"}, *found = NULL;
+    for (int i = 0; i < 3 && !found; i++) found = getenv(names[i]);
+    return found ? found : "";
 }
 
 static void describe(struct client *client, const licraft_settings *settings) {

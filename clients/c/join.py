@@ -1,0 +1,16 @@
+"""Make licraft.c, the one file that vendors copy, of its parts in src: python3 join.py."""
+
+import re
+from pathlib import Path
+
+HERE = Path(__file__).parent
+
+
+def joined(name: str = "all.c") -> str:
+    """The text of a part, with those that it includes in their places."""
+    text = (HERE / "src" / name).read_text("utf-8")
+    return re.sub(r'#include "(\w+\.c)"\n', lambda part: f"\n{joined(part[1])}", text)
+
+
+if __name__ == "__main__":
+    (HERE / "licraft.c").write_text(joined(), "utf-8")

@@ -1,0 +1,119 @@
+/* ---- Texts ---- */
+
+/* A text that grows; `data` is NULL once there was no memory for it. */
+struct text {
+    char *data;
+    size_t size, room;
+    int failed;
+};
+
+static void add_bytes(struct text *text, const char *from, size_t size) {
+    if (text->failed) return;
+    if (text->size + size >= text->room) {
+        size_t room = 2 * (text->size + size) + 64;
+        char *data = realloc(text->data, room);
+        if (!data) {
+            free(text->data);
+            text->data = NULL;
+            text->failed = 1;
+            return;
+        }
+        text->data = data, text->room = room;
+    }
+    memcpy(text->data + text->size, from, size);
+    text->size += size;
+    text->data[text->size] = 0;
+}
+
+static void add(struct text *text, const char *more) {
+    add_bytes(text, more, strlen(more));
+}
+
+/* The length of the UTF-8 character that `at` begins with; 0 if it is none. */
+static int character(const char *at) {
+    const unsigned char *byte = (const unsigned char *)at;
+    int length = *byte < 0x80   ? 1
+                 : *byte < 0xc2 ? 0
+                 : *byte < 0xe0 ? 2
+                 : *byte < 0xf0 ? 3
+                 : *byte < 0xf5 ? 4
+                                : 0;
+    for (int i = 1; i < length; i++)
+        if ((byte[i] & 0xc0) != 0x80) return 0;
+    if ((*byte == 0xe0 && byte[1] < 0xa0) || (*byte == 0xed && byte[1] > 0x9f)) return 0;
+    if ((*byte == 0xf0 && byte[1] < 0x90) || (*byte == 0xf4 && byte[1] > 0x8f)) return 0;
+    return length;
+}
+
+/* Add a text as JSON, written as servers write it: proofs are signed over such texts. */
+static void add_quoted(struct text *text, const char *value, int most) {
+    static const char special[] = "\"\\\b\f\n\r\t", names[] = "\"\\bfnrt";
+    add(text, "\"");
+    for (int length; *value && most > 0; value += length ? length : 1, most--) {
+        const char *found = strchr(special, *value);
+        char escaped[8];
+        length = character(value);
+        if (found) {
+            snprintf(escaped, sizeof escaped, "\\%c", names[found - special]);
+            add(text, escaped);
+        } else if (length == 1 && (unsigned char)*value < 0x20) {
+            snprintf(escaped, sizeof escaped, "\\u%04x", (unsigned)*value);
+            add(text, escaped);
+        } else {
+            add_bytes(text, length ? value : "?", length ? (size_t)length : 1);
+        }
+    }
+    add(text, "\"");
+}
+
+/* Add JSON by a pattern, in which ' stands for a quotation mark, ? for a text, ^ for one of which
+   servers take 128 characters, # for a whole number, and % for one of thousandths: printf would
+   write a comma there if the program's locale has one. All numbers are doubles. */
+static void put(struct text *text, const char *pattern, ...) {
+    va_list values;
+    va_start(values, pattern);
+    for (; *pattern; pattern++) {
+        char digits[40];
+        if (*pattern == '?' || *pattern == '^') {
+            add_quoted(text, va_arg(values, const char *), *pattern == '^' ? 128 : TOKEN_SIZE);
+        } else if (*pattern == '#') {
+            snprintf(digits, sizeof digits, "%.0f", va_arg(values, double));
+            add(text, digits);
+        } else if (*pattern == '%') {
+            double number = va_arg(values, double);
+            long whole = (long)number;
+            snprintf(digits, sizeof digits, "%ld.%03d", whole,
+                     (int)((number - (double)whole) * 1000));
+            add(text, digits);
+        } else {
+            add_bytes(text, *pattern == '\'' ? "\"" : pattern, 1);
+        }
+    }
+    va_end(values);
+}
+
+/* Whether a character shows: controls could change a terminal, others the order of its text. */
+static int shows(const char *at, int length) {
+    const unsigned char *byte = (const unsigned char *)at;
+    if (length == 1) return *byte >= 0x20 && *byte != 0x7f;
+    if (length == 2) return *byte != 0xc2 || byte[1] >= 0xa0;
+    if (length == 3 && *byte == 0xe2 && byte[1] == 0x80)
+        return byte[2] < 0x8b || (byte[2] > 0x8f && byte[2] < 0xa8) || byte[2] > 0xae;
+    return length == 4 || (length == 3 && !(*byte == 0xe2 && byte[1] == 0x81 && byte[2] >= 0xa0));
+}
+
+/* Set an error; whatever a server has said becomes one printable line. Returns the code. */
+static int fail(licraft_error *error, int code, const char *format, ...) {
+    va_list values;
+    if (!error) return code;
+    error->code = code;
+    va_start(values, format);
+    vsnprintf(error->text, sizeof error->text, format, values);
+    va_end(values);
+    for (char *at = error->text; *at;) {
+        int length = character(at);
+        if (!shows(at, length)) memset(at, ' ', length ? (size_t)length : 1);
+        at += length ? length : 1;
+    }
+    return code;
+}
