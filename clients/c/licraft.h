@@ -64,7 +64,7 @@ enum {
     LICRAFT_NOTHING = 0, /* nothing yet */
     LICRAFT_GRANTED = 1,
     LICRAFT_REFUSED = 2, /* for good: `code` and `text` say why */
-    LICRAFT_WARNING = 3, /* it ends in `left_ms`; if that is 0, a new seat is being asked for */
+    LICRAFT_WARNING = 3, /* it ends in `left_ms`; with `held` 0 a new seat is asked for */
     LICRAFT_RESUMED = 4, /* the warning is over */
     LICRAFT_ENDED = 5,   /* lost for good, or given back: stop working */
     LICRAFT_CLOSED = 6,  /* the client is closed: no more events come */
@@ -111,7 +111,8 @@ LICRAFT_API int32_t licraft_set(licraft_client *client, const char *name, const 
    version, or NULL. Offline seats of this machine come first.
 
    Returns at once, and NULL only without memory or with a closed client. GRANTED or REFUSED follows
-   within `wait_ms` and some 4 s. Free the handle in any case: licraft_checkin or licraft_release. */
+   within `wait_ms` and some 4 s. Free the handle in any case: licraft_checkin or licraft_release.
+ */
 LICRAFT_API licraft_seat *licraft_request(licraft_client *client, const char *features,
                                           int32_t count, const char *version, int64_t wait_ms,
                                           uint64_t tag);
@@ -123,7 +124,7 @@ LICRAFT_API int32_t licraft_held(licraft_seat *seat, int64_t wait_ms, licraft_re
 
 /* Fetch the oldest event of a client's seats, and return its `event`: LICRAFT_NOTHING after
    `wait_ms` or licraft_wake. The other members say how the seat is now. A seat that was freed has
-   no events. Fetching is optional: only the latest few events of each seat are kept. */
+   no events. Fetching is optional: warnings that are over may then be left out. */
 LICRAFT_API int32_t licraft_next(licraft_client *client, int64_t wait_ms, licraft_report *report);
 
 /* Have one call of licraft_next return now; if none waits, the next one that would. */
@@ -170,9 +171,9 @@ typedef struct licraft_settings {
     const char *host;       /* where; NULL: the name of this machine */
     int by_hand;            /* no thread is started: the program calls licraft_heartbeat */
 
-    /* Called once for each seat that is lost, for one after the other, on a thread that does
-       nothing else; with `by_hand` within licraft_heartbeat. It may take long, call any function
-       here, and end the program. */
+    /* Called once for each seat of licraft_checkout that is lost, for one after the other, on a
+       thread that does nothing else; with `by_hand` within licraft_heartbeat. It may take long,
+       call any function here, and end the program. */
     void (*on_lost)(licraft_seat *seat, const licraft_error *why, void *context);
     void *context;
 } licraft_settings;
@@ -194,7 +195,7 @@ LICRAFT_API licraft_seat *licraft_checkout(licraft_client *client, const char *f
                                            licraft_error *error);
 
 /* Whether the seat may be used now: 1 or 0. It sends nothing, and never waits for a server. A seat
-   that is not valid stays so, and `why` has the reason. NULL is not valid. */
+   of licraft_checkout that is not valid stays so. `why` has the reason. NULL is not valid. */
 LICRAFT_API int licraft_valid(licraft_seat *seat, licraft_error *why);
 
 /* For how many seconds the seat stays valid if no server answers any more. */

@@ -7,21 +7,29 @@
    lock guards all that threads share. No thread holds it while a request is under way, or while a
    function of the program runs.
 
-   Compile it with -DLICRAFT_OPENSSL or -DLICRAFT_SODIUM to check proofs by the vendor's key. */
+   -DLICRAFT_OPENSSL or -DLICRAFT_SODIUM   check proofs, and use offline seats
+   -DLICRAFT_LOAD_CURL                     find libcurl when the program runs: Linux and macOS
+   -DLICRAFT_WINHTTP                       use Windows' own HTTP in place of libcurl
+   -DLICRAFT_SHARED                        export the functions from a shared library
+
+   In licraft's own source this file is made of the parts in clients/c/src, by join.py. */
 
 #define _POSIX_C_SOURCE 200809L
 #define _DEFAULT_SOURCE
 #define _DARWIN_C_SOURCE
 #define _CRT_RAND_S
+#ifndef _CRT_SECURE_NO_WARNINGS
+#define _CRT_SECURE_NO_WARNINGS
+#endif
 
 #include "licraft.h"
 
-#include <curl/curl.h>
+#include <inttypes.h>
 #include <stdarg.h>
-#include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #define MAX_SERVERS 64
 #define URL_SIZE 513
@@ -33,7 +41,10 @@
 #define ASKS_SIZE 129 /* such a request: `2.RANDOM.FINGERPRINT,FINGERPRINT` */
 #define TOKEN_SIZE 2049
 #define FEATURE_SIZE 513
+#define MAX_FEATURES 100 /* of one request */
 #define REASONS_SIZE 400
+#define FAULT_SIZE 256
+#define PATH_SIZE 4096
 #define MAX_ANSWER (4 << 20)
 #define MAX_TTL_S (366 * 86400.0)
 #define BATCH_SEATS 500
@@ -49,6 +60,9 @@
 #ifndef SLICE_S
 #define SLICE_S 40.0 /* how long one request waits there: proxies end silent connections */
 #endif
+#ifndef PLACE_S
+#define PLACE_S 10.0 /* how often a request asks for its place there */
+#endif
 #ifndef CLOSE_S
 #define CLOSE_S 3.0 /* how long the end of a client may take, or a wait for `on_lost` */
 #endif
@@ -57,17 +71,33 @@
    no right to those of its parent, which are not above `inherited`. */
 static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 
-#if defined _WIN32
-#include "windows.c"
-#else
-#include "posix.c"
-#endif
-
 #include "texts.c"
 
 #include "json.c"
 
+#if defined _WIN32
+#include "windows.c"
+#include "windows_files.c"
+#else
+#include "posix.c"
+#include "posix_files.c"
+#endif
+
+#include "client.c"
+
 #include "servers.c"
+
+#if defined LICRAFT_WINHTTP
+#include "winhttp.c"
+#else
+#if defined LICRAFT_LOAD_CURL
+#include "curl_loaded.c"
+#else
+#include <curl/curl.h>
+#define load_curl() 1
+#endif
+#include "curl.c"
+#endif
 
 #include "requests.c"
 
@@ -83,4 +113,20 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 
 #include "checkouts.c"
 
+#include "versions.c"
+
+#include "traits.c"
+
+#include "saved_seats.c"
+
+#include "offline.c"
+
+#include "jobs.c"
+
+#include "events.c"
+
+#include "settings.c"
+
 #include "life.c"
+
+#include "claims.c"

@@ -1,17 +1,31 @@
 /* ---- Checkouts ---- */
 
-struct wish {
-    const char *feature, *version;
+struct want {
+    const char *feature;
     long count;
+};
+
+struct wish {
+    uintptr_t claim;
+    struct want wants[MAX_FEATURES];
+    int features;
+    const char *version, *booking;
+    const char *instead_of; /* the token of a seat whose time has run out, or NULL */
     double wait_s, began;
     char id[NONCE_SIZE], nonce[ASKS_SIZE];
-    int older;                 /* a server of version 0.1 was met, which knows no `waited` */
+    int older;                 /* a server of version 0.1 was met, which knows fewer members */
+    int over;                  /* nobody waits any more */
     char unheard[MAX_SERVERS]; /* servers that may have granted seats without our knowing */
-    licraft_seat *seat;
+    double place_at;           /* when to ask for its place in the queue; 0: never */
+    struct request place;
     licraft_error why;
     char reasons[REASONS_SIZE]; /* of all servers that could not help */
     int unproved, silent, there;
 };
+
+static const char *path_of(const struct wish *wish) {
+    return wish->features > 1 ? SEVERAL_PATH : ONE_PATH;
+}
 
 /* The request as one server gets it: each knows it by another id, since each may grant seats. */
 static char *checkout_of(struct client *client, struct wish *wish, struct server *server,
@@ -20,11 +34,20 @@ static char *checkout_of(struct client *client, struct wish *wish, struct server
     char id[NONCE_SIZE + 12];
     double waited = clock_s() - wish->began;
     snprintf(id, sizeof id, "%s.%d", wish->id, server->number);
-    put(&body, "{'feature':?,'id':?,'count':#,'wait':%", wish->feature, id, (double)wish->count,
-        wait_s);
+    if (wish->features > 1) {
+        for (int i = 0; i < wish->features; i++)
+            put(&body, i ? ",?:#" : "{'features':{?:#", wish->wants[i].feature,
+                (double)wish->wants[i].count);
+        add(&body, "}");
+    } else {
+        put(&body, "{'feature':?,'count':#", wish->wants->feature, (double)wish->wants->count);
+    }
+    put(&body, ",'id':?,'wait':%", id, wait_s);
     if (wish->version) put(&body, ",'version':?", wish->version);
     if (client->proves) put(&body, ",'nonce':?", wish->nonce);
-    if (waited > 1 && !wish->older) put(&body, ",'waited':%", waited);
+    if (waited > 1 && !wish->older && !wish->over) put(&body, ",'waited':%", waited);
+    if (wish->booking && !wish->older) put(&body, ",'booking':?", wish->booking);
+    if (wish->instead_of && !wish->older) put(&body, ",'instead_of':?", wish->instead_of);
     put(&body, ",'client':");
     add(&body, client->about);
     add(&body, "}");
@@ -32,28 +55,35 @@ static char *checkout_of(struct client *client, struct wish *wish, struct server
 }
 
 /* Read a granted seat: is it what was asked for, and proved? Returns a code, and says why. */
-static int read_seat(struct client *client, struct wish *wish, struct server *server,
-                     const struct answer *answer, struct seat *seat) {
-    const char *body = answer->body, *proof = member(body, "proof");
+static int read_seat(struct wish *wish, const struct want *want, const char *granted,
+                     struct seat *seat) {
+    const char *body = granted, *proof, *url = seat->home->url;
     struct text parts[2] = {{0}, {0}};
     char asked[NONCE_SIZE + 12];
-    seat->client = client, seat->home = server, seat->confirm = -1;
-    seat->count = wish->count, seat->sent_at = answer->sent_at;
+    /* Those of several features are in the order of their names. */
+    for (; body; body = next(body))
+        if (string_of(member(body, "feature"), seat->feature, sizeof seat->feature) &&
+            !strcmp(seat->feature, want->feature))
+            break;
+    proof = member(body, "proof");
+    seat->count = want->count, seat->confirm = -1;
     seat->ttl = number_of(member(body, "ttl"), 0);
     seat->heartbeat = number_of(member(body, "heartbeat"), 0);
     if (!string_of(member(body, "token"), seat->token, sizeof seat->token) || !*seat->token ||
         !string_of(member(body, "id"), seat->id, sizeof seat->id) ||
-        !string_of(member(body, "feature"), seat->feature, sizeof seat->feature) ||
-        strcmp(seat->feature, wish->feature) || !(seat->ttl > 0 && seat->ttl < MAX_TTL_S) ||
-        number_of(member(body, "count"), 0) != (double)wish->count)
+        !(seat->ttl > 0 && seat->ttl < MAX_TTL_S) ||
+        number_of(member(body, "count"), 0) != (double)want->count)
         return fail(&wish->why, LICRAFT_UNAVAILABLE,
-                    "%s: granted something else than was asked for", server->url);
+                    "%s: granted something else than was asked for", url);
     seat->heartbeat = within(seat->ttl / 20, seat->heartbeat, seat->ttl / 2);
-    if (!client->proves) return LICRAFT_OK;
-    snprintf(asked, sizeof asked, "%s.%d", wish->id, server->number);
+    seat->idle_after = within(0, number_of(member(body, "idle_after"), 0), 1e9);
+    string_of(member(body, "server"), seat->server, sizeof seat->server);
+    read_license(seat, body);
+    if (!seat->client->proves) return LICRAFT_OK;
+    snprintf(asked, sizeof asked, "%s.%d", wish->id, seat->home->number);
     add_proved(parts, asked, "granted", seat->id, seat->feature, seat->count, seat->ttl);
     int good = string_of(member(proof, "pool_key"), seat->pool_key, sizeof seat->pool_key)
-                   ? vendor_licensed(client, proof, seat->feature, seat->pool_key)
+                   ? vendor_licensed(seat, proof)
                    : 0;
     int form = good ? pool_signed(proof, seat->pool_key, wish->nonce, seat->feature, parts) : 0;
     /* Version 0.1 did not sign for which request its answer is: there the ids are the same. */
@@ -62,41 +92,56 @@ static int read_seat(struct client *client, struct wish *wish, struct server *se
     free(parts[1].data);
     return good ? LICRAFT_OK
                 : fail(&wish->why, LICRAFT_NOT_PROVED,
-                       "%s: did not prove that the vendor has licensed its pool", server->url);
+                       "%s: did not prove that the vendor has licensed its pool", url);
 }
 
 /* Take what a server has granted, or give it back. */
 static enum meaning take(struct line *line, struct wish *wish, struct server *server,
                          const struct answer *answer) {
     struct client *client = line->client;
-    struct seat *seat = calloc(1, sizeof *seat);
-    if (!seat) return fail(&wish->why, LICRAFT_FAILED, "no memory for a seat"), FINAL;
-    int code = read_seat(client, wish, server, answer, seat);
-    if (!code && clock_s() - seat->sent_at > seat->heartbeat) {
-        /* The wait has used up much of its time: renew it before the program gets it. */
-        seat->sent_at = clock_s(), seat->waits = 1;
-        beat(line, server, &seat, 1, ANSWER_S);
-        if (seat->waits || seat->failures || seat->state != HELD)
-            code = fail(&wish->why, LICRAFT_UNAVAILABLE,
-                        "%s: granted seats after a wait, and did not renew them", server->url);
+    const char *granted = first_granted(path_of(wish), answer->body);
+    struct seat *batch[MAX_FEATURES], *seats = NULL, **last = &seats;
+    int code = LICRAFT_OK, count = 0, late = 0;
+    for (; count < wish->features && !code; count++, last = &(*last)->sibling) {
+        struct seat *seat = batch[count] = *last = calloc(1, sizeof *seat);
+        if (!seat) {
+            code = fail(&wish->why, LICRAFT_FAILED, "no memory for a seat");
+            break;
+        }
+        seat->client = client, seat->home = server, seat->sent_at = answer->sent_at;
+        code = read_seat(wish, &wish->wants[count], granted, seat);
+        if (!code && !seat->options)
+            code = fail(&wish->why, LICRAFT_FAILED, "no memory for a seat");
+        late |= clock_s() - seat->sent_at > seat->heartbeat;
+    }
+    if (!code && late) {
+        /* The wait has used up much of their time: renew them before the program gets them. */
+        for (int i = 0; i < count; i++) batch[i]->sent_at = clock_s(), batch[i]->waits = 1;
+        beat(line, server, batch, count, ANSWER_S);
+        for (int i = 0; i < count; i++)
+            if (batch[i]->waits || batch[i]->failures || batch[i]->state != HELD)
+                code = fail(&wish->why, LICRAFT_UNAVAILABLE,
+                            "%s: granted seats after a wait, and did not renew them", server->url);
     }
     lock();
-    if (!code && client->closing)
-        code = fail(&wish->why, LICRAFT_UNAVAILABLE, "the client is being closed");
+    struct claim *claim = live_claim(wish->claim);
+    if (!code && !claim) code = fail(&wish->why, LICRAFT_UNAVAILABLE, "the client is being closed");
     if (code) {
-        if (*seat->token) leave_errand(client, server, 0, checkin_of(seat->token), 60);
-        free(seat);
+        disown(client, server, granted);
+        free_seats(seats);
     } else {
-        seat->due_at = seat->sent_at + seat->heartbeat * (1 - 0.5 * chance(client));
-        seat->handle = new_handle();
-        wish->seat = (licraft_seat *)seat->handle;
-        struct seat **name = place_of(seat->handle);
-        seat->next_named = *name, *name = seat;
-        seat->next = client->seats, client->seats = seat;
+        add_seats(claim, seats);
         client->preferred = server;
     }
     unlock();
-    return code ? ELSEWHERE : DONE;
+    return code == LICRAFT_FAILED ? FINAL : code ? ELSEWHERE : DONE;
+}
+
+/* Whether a server has refused a member that version 0.1 does not know. */
+static int is_older(const licraft_error *why) {
+    return why->code == LICRAFT_INVALID &&
+           (strstr(why->text, "`waited`") || strstr(why->text, "`booking`") ||
+            strstr(why->text, "`instead_of`"));
 }
 
 /* Ask one server for the seats, and wait in its queue as long as the program would. */
@@ -107,23 +152,23 @@ static enum meaning ask_for_seats(struct line *line, struct wish *wish, struct s
         char *body = checkout_of(line->client, wish, server, slice_s);
         struct answer answer;
         if (!body) return fail(&wish->why, LICRAFT_FAILED, "no memory for a request"), FINAL;
-        ask(line, server, "/v1/authorizations", body, patience_s, slice_s, &answer);
+        ask(line, server, path_of(wish), body, patience_s, slice_s, &answer);
         if (answer.broken) {
             /* It may have granted the seats. By the id it knows that this is the same request. */
             double sent_at = answer.sent_at;
-            ask(line, server, "/v1/authorizations", body, patience_s, slice_s, &answer);
+            ask(line, server, path_of(wish), body, patience_s, slice_s, &answer);
             answer.sent_at = sent_at, answer.arrived = 1;
         }
         free(body);
-        enum meaning meaning = understand(line->client, server, &answer, "token", &wish->why);
+        enum meaning meaning =
+            understand(line->client, server, &answer, mark_of(path_of(wish)), &wish->why);
         wish->unheard[server->number] = meaning == ELSEWHERE && answer.arrived;
         wish->there = answer.status || answer.silent;
         wish->silent |= answer.silent;
         if (meaning == DONE) meaning = take(line, wish, server, &answer);
         free(answer.text);
         if (meaning != FINAL) return meaning;
-        if (wish->why.code == LICRAFT_INVALID && !wish->older &&
-            strstr(wish->why.text, "`waited`")) {
+        if (!wish->older && is_older(&wish->why)) {
             wish->older = 1;
         } else if ((wish->why.code != LICRAFT_NO_SEATS && wish->why.code != LICRAFT_DENIED) ||
                    slice_s <= 0 || clock_s() < answer.sent_at + 0.9 * slice_s ||
@@ -154,64 +199,98 @@ static enum meaning ask_around(struct line *line, struct wish *wish, double pati
     return ELSEWHERE;
 }
 
-/* Hand seats to the program, unless it has begun to close the client, which gives them back. */
-static licraft_seat *hand_out(struct client *client, licraft_seat *seat, licraft_error *error) {
-    lock();
-    if (seat && client->closing) {
-        fail(error, LICRAFT_UNAVAILABLE, "the client is being closed");
-        seat = NULL;
+/* Note the place of a claim, by the client's requests in a queue. Its older ones stand before it.
+ */
+static void note_place(struct claim *claim, const struct wish *wish, const char *waiting) {
+    char feature[FEATURE_SIZE];
+    int before = 0;
+    for (struct claim *older = claim->next; older; older = older->next)
+        before += !older->seats && !older->why.code && !strcmp(older->feature, claim->feature);
+    for (const char *one = first(waiting); one; one = next(one)) {
+        int ours = 0, place = (int)within(0, number_of(member(one, "place"), 0), 1e9);
+        string_of(member(one, "feature"), feature, sizeof feature);
+        for (int i = 0; i < wish->features; i++) ours |= !strcmp(feature, wish->wants[i].feature);
+        if (!ours || before-- > 0) continue;
+        if (place && place != claim->place) claim->place = place, note(claim, LICRAFT_QUEUED);
+        return;
     }
-    leave(client);
-    return seat;
 }
 
-licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long count,
-                               double wait_s, const char *version, licraft_error *error) {
-    struct wish wish = {0};
-    struct line line;
+/* Ask for the place in the queue now and then, beside the request that waits there. */
+static void watch_queue(struct line *line, struct server *server) {
+    struct wish *wish = line->with;
+    char path[NONCE_SIZE + 20];
+    if (wish->place.done) {
+        lock();
+        struct claim *claim = live_claim(wish->claim);
+        if (claim) note_place(claim, wish, member(json(wish->place.answer.data), "waiting"));
+        unlock();
+        request_end(line, &wish->place);
+    }
+    if (clock_s() < wish->place_at) return;
+    wish->place_at = clock_s() + PLACE_S;
+    snprintf(path, sizeof path, "/v1/queue?id=%s", line->client->id);
+    request_end(line, &wish->place);
+    request_begin(line, &wish->place, server, path, NULL);
+}
+
+/* Wait for some seconds, or until a claim is over. */
+static void rest(struct client *client, uintptr_t claim, double seconds) {
+    double until = clock_s() + seconds;
+    lock();
+    while (live_claim(claim) && clock_s() < until)
+        await(&client->changed, within(0, until - clock_s(), LOOK_S));
+    unlock();
+}
+
+/* Get seats from the pool, for the claim of a wish. Returns a code; `why` of the wish has the text.
+ */
+static int obtain(struct line *line, struct wish *wish) {
+    struct client *client = line->client;
     double pause = 0.5, patience_s = HANG_S;
-    fail(error, LICRAFT_OK, "%s", "");
-    if (!feature || !*feature) return fail(error, LICRAFT_INVALID, "no feature is named"), NULL;
-    if (count < 1 || count > 1000000)
-        return fail(error, LICRAFT_INVALID, "count: expected 1 to 1000000, found %ld", count), NULL;
-    if (!(wait_s >= 0 && wait_s < 1e9))
-        return fail(error, LICRAFT_INVALID, "wait_s: expected seconds"), NULL;
-    struct client *client = enter(handle);
-    if (!client) return fail(error, LICRAFT_INVALID, "this process has no such client"), NULL;
-    wish.feature = feature, wish.version = version, wish.count = count, wish.wait_s = wait_s;
-    wish.began = clock_s();
-    int ready = line_open(&line, client);
-    enum meaning meaning = ready ? ELSEWHERE : FINAL;
-    if (!ready) fail(&wish.why, LICRAFT_FAILED, "no memory for connections");
+    enum meaning meaning = ELSEWHERE;
+    line->claim = wish->claim;
+    if (wish->place_at > 0) line->meanwhile = watch_queue, line->with = wish;
     /* Both stay the same when a request is repeated: a server proves it for its first nonce only.
      */
-    if (!make_nonce(wish.id) || (client->proves && !make_asks(client, wish.nonce)))
-        meaning = FINAL, fail(&wish.why, LICRAFT_FAILED, "this machine gives no random numbers");
+    if (!make_nonce(wish->id) || (client->proves && !make_asks(client, wish->nonce)))
+        return fail(&wish->why, LICRAFT_FAILED, "this machine gives no random numbers");
     for (int round = 0; meaning == ELSEWHERE; round++) {
-        meaning = ask_around(&line, &wish, patience_s, round < 2);
+        meaning = ask_around(line, wish, patience_s, round < 2);
         /* Ask more patiently: far servers, and busy ones, need longer. */
-        double left_s = wish.began + wait_s - clock_s();
+        double left_s = wish->began + wish->wait_s - clock_s();
         patience_s = most(4 * HANG_S, least(2 * patience_s, left_s / 2));
-        if (meaning != ELSEWHERE || (!round && wish.silent)) continue;
-        if (given_up(&line) || wish.unproved || pause > left_s) break;
+        if (meaning != ELSEWHERE || (!round && wish->silent)) continue;
+        if (given_up(line) || wish->unproved || pause > left_s) break;
         lock();
-        await(&client->changed, pause * (0.75 + 0.5 * chance(client)));
+        double rest_s = pause * (0.75 + 0.5 * chance(client));
         unlock();
+        rest(client, wish->claim, rest_s);
         pause = within(0, pause * 1.5, 3.5);
     }
-    wish.older = 1; /* nobody waits any more */
+    wish->over = 1;
+    request_end(line, &wish->place);
     lock();
     for (struct server *server = client->servers; server; server = server->next)
-        if (wish.unheard[server->number])
-            leave_errand(client, server, 1, checkout_of(client, &wish, server, 0), 60);
+        if (wish->unheard[server->number])
+            leave_errand(client, server, path_of(wish), checkout_of(client, wish, server, 0), 60);
     unlock();
-    if (meaning == FINAL) fail(error, wish.why.code, "%s", wish.why.text);
-    else if (meaning == ELSEWHERE && given_up(&line))
-        fail(error, LICRAFT_UNAVAILABLE, "the client is being closed");
-    else if (meaning == ELSEWHERE && wish.unproved)
-        fail(error, LICRAFT_NOT_PROVED, "no seat that a license is proved for: %s", wish.reasons);
-    else if (meaning == ELSEWHERE)
-        fail(error, LICRAFT_UNAVAILABLE, "no license server could answer (%s)", wish.reasons);
+    if (meaning != ELSEWHERE) return meaning == DONE ? LICRAFT_OK : wish->why.code;
+    if (given_up(line)) return fail(&wish->why, LICRAFT_UNAVAILABLE, "the client is being closed");
+    if (wish->unproved)
+        return fail(&wish->why, LICRAFT_NOT_PROVED, "no seat that a license is proved for: %s",
+                    wish->reasons);
+    return fail(&wish->why, LICRAFT_UNAVAILABLE, "no license server could answer (%s)",
+                wish->reasons);
+}
+
+/* The same on a line of its own. */
+static int check_out(struct client *client, struct wish *wish) {
+    struct line line;
+    if (client->unreachable.code) return (wish->why = client->unreachable).code;
+    int code = line_open(&line, client)
+                   ? obtain(&line, wish)
+                   : fail(&wish->why, LICRAFT_FAILED, "no memory for connections");
     line_close(&line);
-    return hand_out(client, wish.seat, error);
+    return code;
 }

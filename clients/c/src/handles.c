@@ -3,14 +3,14 @@
    A program has a number for each client and seat, and not its address. So it may use one that is
    gone, which another thread, or the client's end, has freed: nothing has the same number again. */
 
-static struct client *clients;   /* the newest first */
-static struct seat *named[1024]; /* by handle; in each list the newest first */
+static struct client *clients;    /* the newest first */
+static struct claim *named[1024]; /* by handle; in each list the newest first */
 
 static uintptr_t new_handle(void) {
     return last_handle += 16; /* as if it were an address: some runtimes look at that */
 }
 
-static struct seat **place_of(uintptr_t handle) {
+static struct claim **place_of(uintptr_t handle) {
     return &named[handle / 16 % (sizeof named / sizeof *named)];
 }
 
@@ -21,10 +21,28 @@ static struct client *find_client(const licraft_client *handle) {
     return client && client->handle > inherited && !client->closing ? client : NULL;
 }
 
-static struct seat *find_seat(const licraft_seat *handle) {
-    struct seat *seat = (uintptr_t)handle > inherited ? *place_of((uintptr_t)handle) : NULL;
-    while (seat && seat->handle > (uintptr_t)handle) seat = seat->next_named;
-    return seat && seat->handle == (uintptr_t)handle ? seat : NULL;
+static struct claim *find_claim(uintptr_t handle) {
+    struct claim *claim = handle > inherited ? *place_of(handle) : NULL;
+    while (claim && claim->handle > handle) claim = claim->next_named;
+    return claim && claim->handle == handle ? claim : NULL;
+}
+
+/* The same, if it may still get seats. */
+static struct claim *live_claim(uintptr_t handle) {
+    struct claim *claim = find_claim(handle);
+    return claim && !claim->why.code && !claim->client->closing ? claim : NULL;
+}
+
+/* NULL without memory. The caller has the lock. */
+static struct claim *new_claim(struct client *client, const char *feature) {
+    struct claim *claim = calloc(1, sizeof *claim);
+    if (!claim) return NULL;
+    claim->client = client, claim->handle = new_handle();
+    snprintf(claim->feature, sizeof claim->feature, "%s", feature);
+    struct claim **name = place_of(claim->handle);
+    claim->next_named = *name, *name = claim;
+    claim->next = client->claims, client->claims = claim;
+    return claim;
 }
 
 /* Keep a client in memory until `leave`. */

@@ -30,15 +30,18 @@ static void prolong(struct client *client, struct seat *seat, struct server *ser
     double ttl = number_of(member(result, "ttl"), seat->ttl);
     char token[TOKEN_SIZE];
     int moved = string_of(member(result, "token"), token, sizeof token) && *token;
-    if (!holds(seat)) {
+    if (!holds(seat) && seat->state != LAPSED) {
         /* The answer came too late. Nobody uses the seat: free it. */
-        leave_errand(client, server, 0, checkin_of(moved ? token : seat->token), seat->ttl);
+        leave_errand(client, server, NULL, checkin_of(moved ? token : seat->token), seat->ttl);
         return;
     }
     if (moved) {
         strcpy(seat->token, token);
         string_of(member(result, "id"), seat->id, sizeof seat->id);
     }
+    if ((moved || server != seat->home) &&
+        !string_of(member(result, "server"), seat->server, NAME_SIZE))
+        strcpy(seat->server, server->name);
     if (ttl > 0 && ttl <= MAX_TTL_S) {
         seat->heartbeat *= ttl / seat->ttl;
         seat->ttl = ttl;
@@ -76,10 +79,11 @@ static void take_result(struct client *client, struct seat *seat, struct server 
         /* Only a seat that is valid now: this proves that nobody else can have it. */
         seat->confirm = number_of(member(result, "down_index"), -1);
         if (seat->confirm < 0) postpone(client, seat);
-    } else if (says(status, "lost")) {
+    } else if (says(status, "lost") && holds(seat)) {
         string_of(member(result, "code"), text, sizeof text);
         lose(seat,
              !strcmp(text, "removed")           ? "an administrator has ended it"
+             : !strcmp(text, "idle")            ? "the program has not used it for too long"
              : !strcmp(text, "not_licensed")    ? "its license has expired"
              : !strcmp(text, "unknown_feature") ? "the pool has no license for it any more"
              : !strcmp(text, "no_seats") ? "its server failed, and the others have no seats left"
@@ -132,7 +136,7 @@ static int beat_proved(struct seat **batch, int count, const char *answer, const
 static int make_nonce(char *into) {
     unsigned char bytes[16];
     if (!random_bytes(bytes, sizeof bytes)) return 0;
-    for (int i = 0; i < 16; i++) snprintf(into + 2 * i, 3, "%02x", bytes[i]);
+    to_hex(bytes, sizeof bytes, into);
     return 1;
 }
 
@@ -147,14 +151,17 @@ static int make_asks(const struct client *client, char *into) {
 /* Write a heartbeat for the seats of a batch that wait for one; returns how many these are. */
 static int write_beat(struct client *client, const struct server *server, struct seat **batch,
                       int count, const char *nonce, struct text *body) {
-    struct text confirm = {0};
-    int asked = 0;
+    struct text confirm = {0}, idle = {0};
+    int asked = 0, idles = 0;
     lock();
     put(body, "{'tokens':[");
     for (int i = 0; i < count; i++) {
         struct seat *seat = batch[i];
         seat->asked = seat->waits && holds(seat);
         if (!seat->asked) continue;
+        double since = seat->claim && seat->idle_after > 0 ? seat->claim->idle_since : 0;
+        idles |= since > 0;
+        put(&idle, asked ? ",%" : "%", since > 0 ? clock_s() - since : 0.0);
         put(body, asked++ ? ",?" : "?", seat->token);
         if (seat->confirm < 0) continue;
         put(&confirm, confirm.size ? ",?:#" : "?:#", seat->id, seat->confirm);
@@ -163,8 +170,10 @@ static int write_beat(struct client *client, const struct server *server, struct
     add(body, confirm.data ? confirm.data : "");
     put(body, "},'servers_version':#,'client':?", server->version, client->id);
     if (*nonce) put(body, ",'nonce':?", nonce);
+    if (idles && idle.data) put(body, ",'idle':["), add(body, idle.data), add(body, "]");
     add(body, "}");
     unlock();
+    free(idle.data);
     free(confirm.data);
     return body->failed ? 0 : asked;
 }

@@ -45,18 +45,35 @@ static const char *json(const char *text) {
     return end && !*blank(end) ? value : NULL;
 }
 
+static int says(const char *value, const char *text) {
+    size_t length = strlen(text);
+    return value && *value == '"' && !strncmp(value + 1, text, length) && value[length + 1] == '"';
+}
+
+static const char *value_of(const char *name) {
+    return blank(blank(after_string(name)) + 1);
+}
+
+/* The name of the first member of an object, or of the one behind another; NULL at the end. */
+static const char *first_name(const char *object) {
+    return object && *object == '{' && *(object = blank(object + 1)) == '"' ? object : NULL;
+}
+
+static const char *next_name(const char *name) {
+    name = blank(after(value_of(name), DEPTH));
+    return *name == ',' ? blank(name + 1) : NULL;
+}
+
 /* The member of an object, or NULL. */
 static const char *member(const char *object, const char *name) {
-    size_t length = strlen(name);
-    if (!object || *object != '{') return NULL;
-    for (const char *at = blank(object + 1); *at == '"';) {
-        int found = !strncmp(at + 1, name, length) && at[length + 1] == '"';
-        at = blank(blank(after_string(at)) + 1);
-        if (found) return at;
-        at = blank(after(at, DEPTH));
-        if (*at == ',') at = blank(at + 1);
-    }
+    for (const char *at = first_name(object); at; at = next_name(at))
+        if (says(at, name)) return value_of(at);
     return NULL;
+}
+
+/* Add a value as it is written. */
+static void add_value(struct text *text, const char *value) {
+    add_bytes(text, value, (size_t)(after(value, DEPTH) - value));
 }
 
 /* The element behind another one, or the first one of an array; NULL at the end. */
@@ -137,9 +154,4 @@ static double number_of(const char *value, double otherwise) {
         for (; power > 0; power--) number = down ? number / 10 : number * 10;
     }
     return negative ? -number : number;
-}
-
-static int says(const char *value, const char *text) {
-    size_t length = strlen(text);
-    return value && *value == '"' && !strncmp(value + 1, text, length) && value[length + 1] == '"';
 }

@@ -1,65 +1,78 @@
-/* ---- Begin and end ---- */
+/* ---- The threads of a client, its begin and its end ---- */
 
-/* Read `http://alpha:7700,http://beta:7700`, or `7700@alpha:@beta` as other license managers have
-   it, where a port that is not named is the usual one. */
-static int read_servers(struct client *client, const char *text, licraft_error *error) {
-    client->secure = 1;
-    for (text += strspn(text, ",; \t\r\n"); *text; text += strspn(text, ",;: \t\r\n")) {
-        size_t length = strcspn(text, ",; \t\r\n");
-        const char *at = memchr(text, '@', length);
-        char url[URL_SIZE], turned[URL_SIZE] = "";
-        if (at && !memchr(text, '/', length)) {
-            length = (size_t)(at - text) + strcspn(at, ",;: \t\r\n");
-            int port = (int)(at - text), host = (int)length - port - 1;
-            if (length < 300 && strspn(text, "0123456789") == (size_t)port)
-                snprintf(turned, sizeof turned, "%.*s:%.*s", host, at + 1, port ? port : 4,
-                         port ? text : "7700");
-        }
-        if (!server_url(at ? turned : text, at ? strlen(turned) : length, url))
-            return fail(error, LICRAFT_INVALID, "server `%.*s`: expected http://host:port",
-                        length > 80 ? 80 : (int)length, text);
-        struct server *server = add_server(client, url);
-        if (!server)
-            return fail(error, LICRAFT_INVALID, "no room for more than %d servers", MAX_SERVERS);
-        server->given = 1;
-        server->place = NOWHERE / 2 + server->number;
-        client->secure &= !strncmp(url, "https", 5);
-        text += length;
+/* Renew the seats that are due, and do errands; returns in how many seconds the next are. */
+static double work(struct client *client) {
+    struct seat *batch[BATCH_SEATS];
+    struct line line;
+    int count;
+    lock();
+    attend(client, 0.1);
+    review_all(client);
+    unlock();
+    if (idle_for(client, 1) > 0) return idle_for(client, 1);
+    if (line_open(&line, client)) {
+        line.keeps = 1;
+        while (!given_up(&line) && (count = due_seats(client, batch))) renew(&line, batch, count);
+        run_errands(&line);
     }
-    if (client->servers) return LICRAFT_OK;
-    return fail(error, LICRAFT_INVALID, "no license server is named: set LICRAFT_SERVERS");
+    line_close(&line);
+    return idle_for(client, 1);
 }
 
-static int read_token(struct client *client, const char *token, licraft_error *error) {
-    struct text header = {0};
-    size_t length = strlen(token += strspn(token, " \t\r\n"));
-    while (length && strchr(" \t\r\n", token[length - 1])) length--;
-    for (size_t i = 0; i < length; i++)
-        if (token[i] <= ' ' || token[i] > '~')
-            return fail(error, LICRAFT_INVALID, "the access token has a character that none has");
-    add(&header, "Authorization: Bearer ");
-    add_bytes(&header, token, length);
-    client->headers = curl_slist_append(NULL, "Content-Type: application/json");
-    int good = client->headers && curl_slist_append(client->headers, "Expect:") && header.data &&
-               (!length || curl_slist_append(client->headers, header.data));
-    free(header.data);
-    return good ? LICRAFT_OK : fail(error, LICRAFT_FAILED, "no memory for a client");
+/* Tell the program of its losses, one after the other. The caller has the lock, which is open while
+   the program's function runs: that may take as long as it likes, and call all functions here. */
+static void tell_losses(struct client *client) {
+    struct claim *claim;
+    while (!client->telling && !client->closing &&
+           (review_all(client), claim = with_event(client, 1))) {
+        licraft_error why = claim->why;
+        licraft_seat *seat = (licraft_seat *)claim->handle;
+        take_event(claim);
+        if (!client->on_lost) continue;
+        client->telling = 1, client->teller = this_thread(), client->told = seat;
+        unlock();
+        client->on_lost(seat, &why, client->context);
+        lock();
+        client->telling = 0;
+        tell(&client->changed);
+    }
 }
 
-static const char *user_name(void) {
-    const char *names[] = {"LOGNAME", "USER", "USERNAME"}, *found = NULL;
-    for (int i = 0; i < 3 && !found; i++) found = getenv(names[i]);
-    return found ? found : "";
+double licraft_heartbeat(licraft_client *handle) {
+    struct client *client = enter(handle);
+    if (!client) return LOOK_S;
+    double pause = work(client);
+    lock();
+    if (client->by_hand) attend(client, pause), tell_losses(client);
+    leave(client);
+    return pause;
 }
 
-static void describe(struct client *client, const licraft_settings *settings) {
-    struct text about = {0};
-    char host[256];
-    host_name(host, sizeof host);
-    put(&about, "{'id':?,'user':^,'host':^,'app':^,'pid':#}", client->id,
-        settings->user ? settings->user : user_name(), settings->host ? settings->host : host,
-        settings->app ? settings->app : "", (double)this_process());
-    client->about = about.data;
+/* The thread that sends heartbeats. */
+static void keep(void *it) {
+    struct client *client = it;
+    lock();
+    while (!client->closing) {
+        unlock();
+        double pause = within(0.005, work(client), LOOK_S);
+        lock();
+        attend(client, pause);
+        if (!client->closing) await(&client->changed, pause);
+    }
+    client->beats.runs = 0;
+    leave(client);
+}
+
+/* The thread that calls `on_lost`. */
+static void announce(void *it) {
+    struct client *client = it;
+    lock();
+    while (tell_losses(client), !client->closing) {
+        double pause = review_all(client);
+        if (!with_event(client, 1)) await(&client->changed, pause);
+    }
+    client->tells.runs = 0;
+    leave(client);
 }
 
 static void destroy(struct client *client) {
@@ -70,52 +83,22 @@ static void destroy(struct client *client) {
             break;
         }
     unlock();
-    while (client->idle_count) curl_multi_cleanup(client->idle[--client->idle_count]);
+    while (client->idle_count) wires_close(client->idle[--client->idle_count]);
     for (struct server *server; (server = client->servers); free(server))
         client->servers = server->next;
     for (struct errand *errand; (errand = client->errands); free(errand)) {
         client->errands = errand->next;
         free(errand->body);
     }
-    curl_slist_free_all(client->headers);
+    for (struct job *job; (job = client->jobs); free_job(job)) client->jobs = job->next;
+    for (int i = 0; i < SETTINGS; i++) free(client->given[i]);
     free(client->about);
-    free(client->ca_file);
+    free(client->authorization);
+    free(client->booking);
+    free(client->folder);
+    free(client->authorities);
     signal_close(&client->changed);
     free(client);
-}
-
-static int set_up(struct client *client, const licraft_settings *settings, licraft_error *error) {
-    const char *servers = settings->servers ? settings->servers : getenv("LICRAFT_SERVERS");
-    const char *token =
-        settings->token || settings->servers ? settings->token : getenv("LICRAFT_TOKEN");
-    client->on_lost = settings->on_lost, client->context = settings->context;
-    client->by_hand = settings->by_hand;
-    client->proves = settings->vendor_key != NULL;
-    if (!make_nonce(client->id) ||
-        !random_bytes((unsigned char *)&client->chance, sizeof client->chance))
-        return fail(error, LICRAFT_FAILED, "this machine gives no random numbers");
-    if (client->proves && !CAN_PROVE)
-        return fail(error, LICRAFT_INVALID,
-                    "vendor_key: compile licraft.c with -DLICRAFT_OPENSSL or -DLICRAFT_SODIUM");
-    if (client->proves && !read_vendor_keys(client, settings->vendor_key))
-        return fail(error, LICRAFT_INVALID, "vendor_key: expected the text of vendor.pub");
-    if (settings->ca_file) {
-        FILE *file = fopen(settings->ca_file, "r");
-        if (!file)
-            return fail(error, LICRAFT_INVALID, "ca_file %s: cannot be read", settings->ca_file);
-        fclose(file);
-#ifndef _WIN32
-        /* Since 8.21 libcurl takes NULL for the folder of the system's authorities. */
-        if (curl_version_info(CURLVERSION_NOW)->version_num >= 0x081500) client->ca_folder = "/sys";
-#endif
-        client->ca_file = malloc(strlen(settings->ca_file) + 1);
-        if (client->ca_file) strcpy(client->ca_file, settings->ca_file);
-    }
-    describe(client, settings);
-    if (!client->about || (settings->ca_file && !client->ca_file))
-        return fail(error, LICRAFT_FAILED, "no memory for a client");
-    int code = read_servers(client, servers ? servers : "", error);
-    return code ? code : read_token(client, token ? token : "", error);
 }
 
 /* Leave an errand for each server that has seats: to check in all of them. */
@@ -129,40 +112,49 @@ static void return_all(struct client *client) {
             next = seat->next;
             if (seat->home != home) continue;
             put(&body, count++ ? ",?" : "{'tokens':[?", seat->token);
-            forget_seat(seat);
+            drop_seat(seat);
         }
         add(&body, "]}");
-        leave_errand(client, home, 0, body.data, CLOSE_S);
+        leave_errand(client, home, NULL, body.data, CLOSE_S);
     }
+    while (client->claims) forget_claim(client->claims);
 }
 
-/* Give all seats back and end, by the time `until`, with the lock, which it opens. A thread that is
-   in `on_lost` is waited for last, and not at all if it is this one: it frees the client then. */
-static void close_client(struct client *client, double until) {
+/* Do each errand once, by the time `until`. */
+static void last_errands(struct client *client, double until) {
     struct errand *errand;
     struct line line;
-    int own = client->telling && same_thread(client->teller, this_thread());
-    client->closing = 1;
-    client->guests++;
-    tell(&client->changed);
-    while (client->guests > 1 + client->telling && clock_s() < until)
-        await(&client->changed, until - clock_s());
-    return_all(client);
-    unlock();
     if (line_open(&line, client)) {
         line.until = until;
-        while (!given_up(&line) && (errand = next_errand(client, until))) {
+        while (!given_up(&line) && (errand = next_errand(client, until + MAX_TTL_S))) {
             run_errand(&line, errand, most(2 * HANG_S, (until - clock_s()) / 2));
             free(errand->body);
             free(errand);
         }
     }
     line_close(&line);
-    lock();
+}
+
+/* Give all seats back and end, by the time `until`, with the lock, which it opens. A thread that is
+   in `on_lost` is waited for last, and not at all if it is this one: it frees the client then. */
+static void close_client(struct client *client, double until) {
+    int own = client->telling && same_thread(client->teller, this_thread());
+    client->closing = 1;
+    client->guests++;
+    tell(&client->changed);
+    while (client->guests > 1 + client->telling && clock_s() < until)
+        await(&client->changed, most(0, until - clock_s()));
+    return_all(client);
+    if (client->errands) {
+        unlock();
+        last_errands(client, until);
+        lock();
+    }
     while (client->guests > 1 + own && clock_s() < until)
-        await(&client->changed, until - clock_s());
+        await(&client->changed, most(0, until - clock_s()));
     end_thread(&client->beats);
     end_thread(&client->tells);
+    for (struct job *job = client->jobs; job; job = job->next) end_thread(&job->thread);
     client->closed = 1;
     leave(client);
 }
@@ -203,33 +195,72 @@ static void at_exit(void) {
 }
 #endif
 
-licraft_client *licraft_open(const licraft_settings *settings, licraft_error *error) {
-    const licraft_settings none = {0};
+/* Read the settings and start the threads, unless that is done. The caller is a guest, and has the
+   lock, which is open meanwhile. Returns a code, and says why the client cannot be used. */
+static int start(struct client *client, licraft_error *error) {
+    if (client->stage == FRESH && !client->fault.code) {
+        licraft_error fault = {0};
+        client->stage = STARTING;
+        unlock();
+        int good = !set_up(client, &fault);
+        lock();
+        if (good) at_exit();
+        client->back_at = clock_s();
+        if (good && !client->by_hand && !client->closing) {
+            good = start_thread(&client->beats, keep, client, 0) &&
+                   (!client->on_lost || start_thread(&client->tells, announce, client, 1));
+            client->guests += client->beats.runs + client->tells.runs;
+            if (!good) fail(&fault, LICRAFT_FAILED, "no thread can be started");
+        }
+        if (!good) client->fault = fault;
+        client->stage = STARTED;
+        tell(&client->changed);
+    }
+    while (client->stage == STARTING) await(&client->changed, LOOK_S);
+    if (error) *error = client->fault;
+    return client->fault.code;
+}
+
+uint32_t licraft_version(void) {
+    return LICRAFT_VERSION;
+}
+
+licraft_client *licraft_new(void) {
     struct client *client = calloc(1, sizeof *client);
-    fail(error, LICRAFT_OK, "%s", "");
-    /* Nothing undoes this: other parts of the program may use curl without saying so. */
-    if (!client || curl_global_init(CURL_GLOBAL_DEFAULT) || !signal_open(&client->changed)) {
-        free(client);
-        fail(error, LICRAFT_FAILED, "no memory for a client");
-        return NULL;
-    }
-    if (set_up(client, settings ? settings : &none, error)) {
-        destroy(client);
-        return NULL;
-    }
+    if (!client || !signal_open(&client->changed)) return free(client), NULL;
     lock();
-    at_exit();
     uintptr_t handle = client->handle = new_handle();
     client->next = clients, clients = client;
-    int good = client->by_hand || start_thread(&client->beats, keep, client, 0);
-    if (good && !client->by_hand && client->on_lost)
-        good = start_thread(&client->tells, announce, client, 1);
-    client->guests = client->beats.runs + client->tells.runs;
-    if (good) {
-        unlock();
-        return (licraft_client *)handle;
-    }
-    fail(error, LICRAFT_FAILED, "no thread can be started");
-    close_client(client, clock_s() + CLOSE_S);
-    return NULL;
+    unlock();
+    return (licraft_client *)handle;
+}
+
+int32_t licraft_set(licraft_client *handle, const char *name, const char *value) {
+    lock();
+    struct client *client = find_client(handle);
+    int code = client ? set(client, name, value) : LICRAFT_INVALID;
+    unlock();
+    return code;
+}
+
+licraft_client *licraft_open(const licraft_settings *settings, licraft_error *error) {
+    const licraft_settings none = {0}, *given = settings ? settings : &none;
+    licraft_client *handle = licraft_new();
+    struct client *client = enter(handle);
+    if (!client) return fail(error, LICRAFT_FAILED, "no memory for a client"), NULL;
+    lock();
+    client->plain = 1, client->by_hand = given->by_hand;
+    client->on_lost = given->on_lost, client->context = given->context;
+    set(client, "servers", given->servers);
+    set(client, "token", given->token);
+    set(client, "ca_file", given->ca_file);
+    set(client, "vendor_key", given->vendor_key);
+    set(client, "app", given->app);
+    set(client, "user", given->user);
+    set(client, "host", given->host);
+    int code = start(client, error);
+    if (!code && (code = client->unreachable.code) && error) *error = client->unreachable;
+    leave(client);
+    if (code) licraft_close(handle);
+    return code ? NULL : handle;
 }

@@ -1,13 +1,18 @@
 /* ---- Linux and macOS: clock, lock, thread, names ---- */
 
+#include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
-#define AWAY_NS (400 * 86400 * 1000000000LL)
-
+#include <pwd.h>
 #include <signal.h>
-#include <sys/random.h>
-#include <time.h>
 #include <unistd.h>
+#if defined __linux__
+#include <sys/syscall.h>
+#else
+#include <sys/random.h>
+#endif
+
+#define AWAY_NS (400 * 86400 * 1000000000LL)
 
 /* Nanoseconds since the machine was started, also those in which it slept. */
 static long long uptime_ns(void) {
@@ -201,18 +206,47 @@ static void hush_end(struct hush *hush) {
     pthread_sigmask(SIG_SETMASK, &hush->before, NULL);
 }
 
-/* The kernel gives them without a file, which a program may have no descriptor left for. */
+/* The kernel gives them without a file, which a program may have no descriptor left for. glibc has
+   a function for that since 2.25, and Linux the call since 3.17. */
 static int random_bytes(unsigned char *into, size_t size) {
+#if defined __linux__
+#if defined SYS_getrandom
+    if (syscall(SYS_getrandom, into, size, 0) == (long)size) return 1;
+#endif
+    int file = open("/dev/urandom", O_RDONLY | O_CLOEXEC);
+    int good = file >= 0 && read(file, into, size) == (ssize_t)size;
+    if (file >= 0) close(file);
+    return good;
+#else
     return !getentropy(into, size);
+#endif
 }
 
-/* Keep a connection from programs that this one starts. */
-static int keep_private(void *unused, curl_socket_t connection, curlsocktype purpose) {
-    (void)unused, (void)purpose;
-    return fcntl(connection, F_SETFD, FD_CLOEXEC) ? CURL_SOCKOPT_ERROR : CURL_SOCKOPT_OK;
+/* Do the one piece of work that a process needs once. */
+static void once(void (*work)(void)) {
+    static pthread_once_t done = PTHREAD_ONCE_INIT;
+    pthread_once(&done, work);
 }
 
-static void host_name(char *into, size_t size) {
-    if (gethostname(into, size)) *into = 0;
-    into[size - 1] = 0;
+/* Add a variable of the environment; 0 if it is empty. */
+static int add_variable(struct text *text, const char *name) {
+    const char *value = getenv(name);
+    return value && *value ? add(text, value), 1 : 0;
+}
+
+/* Add the name of this process's user, or the home folder; 0 if the system knows no such user. */
+static int add_of_account(struct text *text, int home) {
+    struct passwd entry, *found = NULL;
+    char room[16384];
+    if (getpwuid_r(getuid(), &entry, room, sizeof room, &found) || !found) return 0;
+    return add(text, home ? found->pw_dir : found->pw_name), 1;
+}
+
+static void add_account(struct text *text) {
+    if (!add_of_account(text, 0)) put(text, "#", (double)getuid());
+}
+
+static void add_host(struct text *text) {
+    char name[256] = "";
+    add(text, gethostname(name, sizeof name - 1) ? "" : name);
 }

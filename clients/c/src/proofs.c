@@ -17,8 +17,8 @@ static int signed_by(const unsigned char *key, const char *text, size_t size,
     ERR_pop_to_mark();
     return good;
 }
-static int sha256_of(const unsigned char *key, unsigned char *digest) {
-    return EVP_Digest(key, 32, digest, NULL, EVP_sha256(), NULL) == 1;
+static int sha256_of(const void *bytes, size_t size, unsigned char *digest) {
+    return EVP_Digest(bytes, size, digest, NULL, EVP_sha256(), NULL) == 1;
 }
 #elif defined LICRAFT_SODIUM
 #include <sodium.h>
@@ -28,8 +28,8 @@ static int signed_by(const unsigned char *key, const char *text, size_t size,
     return sodium_init() >= 0 &&
            !crypto_sign_verify_detached(signature, (const unsigned char *)text, size, key);
 }
-static int sha256_of(const unsigned char *key, unsigned char *digest) {
-    return !crypto_hash_sha256(digest, key, 32);
+static int sha256_of(const void *bytes, size_t size, unsigned char *digest) {
+    return !crypto_hash_sha256(digest, bytes, size);
 }
 #else
 #define CAN_PROVE 0
@@ -37,30 +37,10 @@ static int signed_by(const unsigned char *key, const char *text, size_t size,
                      const unsigned char *signature) {
     return (void)key, (void)text, (void)size, (void)signature, 0;
 }
-static int sha256_of(const unsigned char *key, unsigned char *digest) {
-    return (void)key, (void)digest, 0;
+static int sha256_of(const void *bytes, size_t size, unsigned char *digest) {
+    return (void)bytes, (void)size, memset(digest, 0, 32), 0;
 }
 #endif
-
-/* Decode base64, of either alphabet, with blanks or without; the number of bytes, or -1. */
-static long base64(const char *from, size_t length, unsigned char *into, size_t size) {
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    unsigned long bits = 0;
-    size_t count = 0;
-    int held = 0;
-    for (; length && *from != '='; from++, length--) {
-        char digit = *from == '-' ? '+' : *from == '_' ? '/' : *from;
-        const char *found = digit ? strchr(digits, digit) : NULL;
-        if (digit == '\n' || digit == '\r' || digit == ' ') continue;
-        if (!found) return -1;
-        bits = (bits << 6 | (unsigned long)(found - digits)) & 0xffffff;
-        if ((held += 6) < 8) continue;
-        held -= 8;
-        if (count == size) return -1;
-        into[count++] = (unsigned char)(bits >> held & 0xff);
-    }
-    return (long)count;
-}
 
 /* Read the keys of vendor.pub: each a PEM text of 12 bytes that say Ed25519, and 32 that are the
    key. Returns 0 if one cannot be used. */
@@ -74,11 +54,12 @@ static int read_vendor_keys(struct client *client, const char *text) {
         const char *end = strstr(text, "-----END");
         if (!end || client->keys == MAX_KEYS ||
             base64(text, (size_t)(end - text), bytes, sizeof bytes) != 44 ||
-            memcmp(bytes, kind, 12) || !sha256_of(bytes + 12, digest))
+            memcmp(bytes, kind, 12) || !sha256_of(bytes + 12, 32, digest))
             return 0;
         memcpy(client->vendor_keys + 32 * client->keys, bytes + 12, 32);
         if (client->keys) *print++ = ',';
-        for (int i = 0; i < 8; i++, print += 2) snprintf(print, 3, "%02x", digest[i]);
+        to_hex(digest, 8, print);
+        print += 16;
     }
     return client->keys;
 }
@@ -103,7 +84,7 @@ static int counts_today(const char *license) {
 }
 
 /* Open a signed text `KIND.CONTENT.SIGNATURE`: its content, which is JSON and to be freed, or NULL
-   if none of the keys has signed it. */
+   if none of the keys has signed it. With `keys` of NULL the signature does not matter. */
 static char *opened(const char *value, const unsigned char *keys, int count) {
     size_t size = value ? strlen(value) + 1 : 1;
     char *text = malloc(size), *content = calloc(1, size);
@@ -111,6 +92,7 @@ static char *opened(const char *value, const unsigned char *keys, int count) {
     int good = 0;
     if (text && content && string_of(value, text, size)) {
         char *begin = strchr(text, '.'), *end = strrchr(text, '.');
+        good = end > begin && !keys;
         if (end > begin && base64(end + 1, strlen(end + 1), signature, sizeof signature) == 64)
             for (int i = 0; i < count && !good; i++)
                 good = signed_by(keys + 32 * i, text, (size_t)(end - text), signature);
@@ -177,18 +159,45 @@ static int pool_signed(const char *proof, const char *pool_key, const char *nonc
     return good;
 }
 
-/* Whether the vendor has licensed a feature to the pool with this key, and today: 2 if programs may
-   share a seat. */
-static int vendor_licensed(const struct client *client, const char *proof, const char *feature,
-                           const char *pool_key) {
-    char *text = opened(member(proof, "code"), client->vendor_keys, client->keys);
+/* Note what a license code, a ticket or a server's answer says about the license of a seat. */
+static void read_license(struct seat *seat, const char *license) {
+    const char *options = member(license, "options");
+    struct text text = {0};
+    string_of(member(license, "version"), seat->version, sizeof seat->version);
+    seat->license_days = -1;
+    if (string_of(member(license, "expires"), seat->expires, sizeof seat->expires)) {
+        double days = (double)(day_of(seat->expires) - (long)(time(NULL) / 86400));
+        seat->license_days =
+            (int)within(0, number_of(member(license, "expires_in_days"), days), 1e9);
+    }
+    add(&text, "{");
+    for (const char *name = first_name(options); name; name = next_name(name)) {
+        /* These two say which seats there are, and nothing to programs. */
+        if (says(name, "replaces") || (says(name, "overdraft") && member(options, "replaces")))
+            continue;
+        if (text.size > 1) add(&text, ",");
+        add_value(&text, name);
+        add(&text, ":");
+        add_value(&text, value_of(name));
+    }
+    add(&text, "}");
+    free(seat->options);
+    seat->options = text.data;
+}
+
+/* Whether the vendor has licensed a seat's feature to its pool, and today: 2 if programs may share
+   a seat. Then the seat tells about its license what the vendor has signed. */
+static int vendor_licensed(struct seat *seat, const char *proof) {
+    char *text = opened(member(proof, "code"), seat->client->vendor_keys, seat->client->keys);
     const char *license = json(text);
     char found[FEATURE_SIZE];
-    int good =
-        counts_today(license) && string_of(member(license, "feature"), found, sizeof found) &&
-        !strcmp(found, feature) && string_of(member(license, "pool_key"), found, sizeof found) &&
-        !strcmp(found, pool_key);
+    int good = counts_today(license) &&
+               string_of(member(license, "feature"), found, sizeof found) &&
+               !strcmp(found, seat->feature) &&
+               string_of(member(license, "pool_key"), found, sizeof found) &&
+               !strcmp(found, seat->pool_key);
     const char *share = member(member(license, "options"), "share");
+    if (good) read_license(seat, license);
     good += good && share && *share == '"' && !says(share, "");
     free(text);
     return good;

@@ -3,18 +3,15 @@
 /* The connections that one thread uses at a time. */
 struct line {
     struct client *client;
-    CURLM *multi;
-    int yields;   /* give up when a seat is to be renewed */
-    double until; /* give up then, for the client is being closed; 0: never */
+    void *wires;
+    int keeps;       /* it is that of the heartbeats */
+    int yields;      /* give up when a seat is to be renewed */
+    uintptr_t claim; /* give up when this one is over; 0: it works for none */
+    double until;    /* give up then, and not before; 0: never */
     struct hush hush;
-};
-
-struct request {
-    CURL *easy;
-    struct text answer;
-    int done;
-    CURLcode result;
-    char fault[CURL_ERROR_SIZE];
+    /* Called again and again while a request waits in the queue of a server. */
+    void (*meanwhile)(struct line *, struct server *);
+    void *with;
 };
 
 /* What a server said. `status` is 0 if nothing came, and then `fault` says why. */
@@ -25,38 +22,30 @@ struct answer {
     double sent_at, took_s;
     int silent;          /* it was given up */
     int arrived, broken; /* the server may have got the request; then the connection ended */
-    char fault[CURL_ERROR_SIZE];
+    char fault[FAULT_SIZE];
 };
-
-/* Numbers of options, for the headers may be older than the library. */
-#define EASY_QUICK_EXIT ((CURLoption)322)  /* since 7.87 */
-#define MULTI_QUICK_EXIT ((CURLMoption)21) /* since 8.20 */
-#define REVOKE_BEST_EFFORT (1L << 3)       /* since 7.70 */
 
 static int line_open(struct line *line, struct client *client) {
     memset(line, 0, sizeof *line);
     line->client = client;
     lock();
     client->lines++;
-    if (client->idle_count) line->multi = client->idle[--client->idle_count];
+    if (client->idle_count) line->wires = client->idle[--client->idle_count];
     unlock();
     hush_begin(&line->hush);
-    if (line->multi || !(line->multi = curl_multi_init())) return line->multi != NULL;
-    /* Do not wait for a thread that looks for a name: that takes as long as name servers do. */
-    curl_multi_setopt(line->multi, MULTI_QUICK_EXIT, 1L);
-    return 1;
+    return line->wires || (line->wires = wires_open());
 }
 
 static void line_close(struct line *line) {
     struct client *client = line->client;
-    CURLM *unused = line->multi;
+    void *unused = line->wires;
     lock();
     if (unused && client->idle_count < IDLE_LINES) {
         client->idle[client->idle_count++] = unused;
         unused = NULL;
     }
     unlock();
-    if (unused) curl_multi_cleanup(unused);
+    if (unused) wires_close(unused);
     hush_end(&line->hush);
     lock();
     if (!--client->lines) forget_servers(client);
@@ -64,81 +53,27 @@ static void line_close(struct line *line) {
     unlock();
 }
 
-static int server_failed(const struct server *server) {
-    lock();
-    int failed = server->failed_at > 0;
-    unlock();
-    return failed;
-}
-
-static size_t receive(char *from, size_t one, size_t count, void *into) {
-    struct request *request = into;
-    if (request->answer.size + one * count > MAX_ANSWER) return 0;
-    add_bytes(&request->answer, from, one * count);
-    return request->answer.failed ? 0 : one * count;
-}
-
 /* Send `body`, which has to stay, or ask without one. */
 static int request_begin(struct line *line, struct request *request, const struct server *server,
                          const char *path, const char *body) {
-    char url[URL_SIZE + 40];
+    char url[URL_SIZE + ID_SIZE + 40];
     memset(request, 0, sizeof *request);
-    CURL *easy = request->easy = curl_easy_init();
-    if (!easy) return 0;
     snprintf(url, sizeof url, "%s%s", server->url, path);
-    curl_easy_setopt(easy, CURLOPT_URL, url);
-    curl_easy_setopt(easy, CURLOPT_HTTPHEADER, line->client->headers);
-    if (body) curl_easy_setopt(easy, CURLOPT_POSTFIELDS, body);
-    curl_easy_setopt(easy, CURLOPT_HTTP_VERSION, (long)CURL_HTTP_VERSION_1_1);
-    curl_easy_setopt(easy, CURLOPT_NOSIGNAL, 1L);
-    curl_easy_setopt(easy, CURLOPT_PROXY, "");
-    /* Name servers fail, too: look a name up again only when its address was no use, or when there
-       was none. libcurl remembers that as well, since 8.16 for half of this time. */
-    curl_easy_setopt(easy, CURLOPT_DNS_CACHE_TIMEOUT, server_failed(server) ? 1L : -1L);
-    curl_easy_setopt(easy, EASY_QUICK_EXIT, 1L);
-    curl_easy_setopt(easy, CURLOPT_SOCKOPTFUNCTION, keep_private);
-    curl_easy_setopt(easy, CURLOPT_ERRORBUFFER, request->fault);
-    curl_easy_setopt(easy, CURLOPT_WRITEFUNCTION, receive);
-    curl_easy_setopt(easy, CURLOPT_WRITEDATA, request);
-    curl_easy_setopt(easy, CURLOPT_PRIVATE, request);
-    if (line->client->ca_file) {
-        curl_easy_setopt(easy, CURLOPT_CAINFO, line->client->ca_file);
-        curl_easy_setopt(easy, CURLOPT_CAPATH, line->client->ca_folder);
-    }
-    /* Windows' own TLS refuses authorities without a list of revoked certificates, as a pool's. */
-    curl_easy_setopt(easy, CURLOPT_SSL_OPTIONS, REVOKE_BEST_EFFORT);
-    if (curl_multi_add_handle(line->multi, easy) == CURLM_OK) return 1;
-    curl_easy_cleanup(easy);
-    request->easy = NULL;
-    return 0;
+    lock();
+    int failed = server->failed_at > 0;
+    unlock();
+    return wires_send(line->wires, request, line->client, url, body, failed);
 }
 
 static void request_end(struct line *line, struct request *request) {
-    if (request->easy) {
-        curl_multi_remove_handle(line->multi, request->easy);
-        curl_easy_cleanup(request->easy);
-    }
+    wires_drop(line->wires, request);
     free(request->answer.data);
     memset(request, 0, sizeof *request);
 }
 
 /* Send and receive, for `seconds` at most or until something has happened. */
 static void line_turn(struct line *line, double seconds) {
-    int running, left, ready = 0, news = 0;
-    CURLMsg *message;
-    curl_multi_perform(line->multi, &running);
-    while ((message = curl_multi_info_read(line->multi, &left))) {
-        struct request *request;
-        if (message->msg != CURLMSG_DONE) continue;
-        CURLcode result = message->data.result;
-        curl_easy_getinfo(message->easy_handle, CURLINFO_PRIVATE, (char **)&request);
-        request->done = news = 1;
-        request->result = result;
-    }
-    if (news || seconds <= 0) return;
-    double before = clock_s(), wait_s = seconds < 0.1 ? seconds : 0.1;
-    curl_multi_wait(line->multi, NULL, 0, (int)(wait_s * 1000) + 1, &ready);
-    if (!ready && clock_s() - before < wait_s / 2) nap(); /* it has no connection to wait for */
+    wires_turn(line->wires, least(seconds, 0.1));
 }
 
 /* Seconds until a seat is to be renewed or ends, or until an errand is due. */
@@ -159,29 +94,15 @@ static double idle_for(struct client *client, int errands) {
     return until > now ? until - now : 0;
 }
 
+static struct claim *live_claim(uintptr_t handle);
+
 static int given_up(struct line *line) {
     if (line->until > 0) return clock_s() > line->until;
     lock();
-    int closing = line->client->closing;
+    int over = line->client->closing || (line->claim && !live_claim(line->claim));
+    if (line->keeps) attend(line->client, 0.1);
     unlock();
-    return closing || (line->yields && idle_for(line->client, 0) <= 0);
-}
-
-/* Seconds that a request took to get so far; 0 if it has not. */
-static double reached_s(const struct request *request, CURLINFO point) {
-    double took_s = 0;
-    if (request->easy) curl_easy_getinfo(request->easy, point, &took_s);
-    return took_s;
-}
-
-/* Why a request has no answer. */
-static const char *fault_of(const struct request *request) {
-    return !request->easy    ? "no memory for a request"
-           : *request->fault ? request->fault
-           : request->done   ? curl_easy_strerror(request->result)
-           : reached_s(request, CURLINFO_NAMELOOKUP_TIME) > 0
-               ? "does not answer"
-               : "no name server has told its address";
+    return over || (line->yields && idle_for(line->client, 0) <= 0);
 }
 
 /* Ask one server, and give it up when it has been silent for `patience_s`. With a `wait_s` of 0 or
@@ -197,13 +118,14 @@ static void ask(struct line *line, struct server *server, const char *path, cons
     while (begun && !request.done && !given_up(line)) {
         now = clock_s();
         if (now >= doubt_at) {
-            if (wait_s < 0 || look.easy || now > answer->sent_at + wait_s + ANSWER_S) break;
+            if (wait_s < 0 || look.call || now > answer->sent_at + wait_s + ANSWER_S) break;
             if (!request_begin(line, &look, server, "/healthz", NULL)) break;
             doubt_at = now + patience_s;
         }
+        if (line->meanwhile && wait_s > 0) line->meanwhile(line, server);
         line_turn(line, doubt_at - now);
         if (look.done) {
-            int lives = look.result == CURLE_OK;
+            int lives = look.status != 0;
             request_end(line, &look);
             if (!lives && !request.done) break;
             doubt_at = clock_s() + (wait_s > 0 ? WATCH_S : patience_s);
@@ -211,10 +133,10 @@ static void ask(struct line *line, struct server *server, const char *path, cons
     }
     answer->took_s = clock_s() - answer->sent_at;
     answer->silent = begun && !request.done;
-    answer->arrived = reached_s(&request, CURLINFO_PRETRANSFER_TIME) > 0;
+    answer->arrived = has_arrived(&request);
     snprintf(answer->fault, sizeof answer->fault, "%s", fault_of(&request));
-    if (request.done && request.result == CURLE_OK) {
-        curl_easy_getinfo(request.easy, CURLINFO_RESPONSE_CODE, &answer->status);
+    if (request.status) {
+        answer->status = request.status;
         answer->text = request.answer.data;
         request.answer.data = NULL;
         answer->body = json(answer->text);
@@ -271,8 +193,10 @@ static enum meaning understand(struct client *client, struct server *server, str
 }
 
 static void add_reason(char *reasons, const char *reason) {
+    if (*reasons) strncat(reasons, "; ", REASONS_SIZE - 1 - strlen(reasons));
     size_t size = strlen(reasons);
-    snprintf(reasons + size, REASONS_SIZE - size, "%s%s", size ? "; " : "", reason);
+    while (*reason && size < REASONS_SIZE - 1) reasons[size++] = *reason++;
+    reasons[size] = 0;
 }
 
 /* The next server of a walk that answers at all. Waiting for silent ones in turn would take long,
@@ -290,13 +214,13 @@ static struct server *next_awake(struct line *line, struct walk *walk, double pa
         line_turn(line, until - clock_s());
         left = 0;
         for (int i = 0; i < count && !found; i++) {
-            if (looks[i].done && looks[i].result == CURLE_OK) found = servers[i];
+            if (looks[i].status) found = servers[i];
             left += !looks[i].done;
         }
     } while (left && !found && clock_s() < until && !given_up(line));
     for (int i = 0; i < count; i++) {
-        char reason[URL_SIZE + CURL_ERROR_SIZE];
-        if (found && (!looks[i].done || looks[i].result == CURLE_OK)) {
+        char reason[URL_SIZE + FAULT_SIZE];
+        if (found && (!looks[i].done || looks[i].status)) {
             walk->asked[servers[i]->number] = servers[i] == found; /* the others' turn may come */
         } else {
             snprintf(reason, sizeof reason, "%s: %s", servers[i]->url, fault_of(&looks[i]));

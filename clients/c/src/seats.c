@@ -1,7 +1,7 @@
-/* ---- Seats, and news of them ---- */
+/* ---- Seats and their claims: how they begin and end. The caller has the lock. ---- */
 
-static void leave_errand(struct client *client, struct server *server, int again, char *body,
-                         double for_s) {
+static void leave_errand(struct client *client, struct server *server, const char *again,
+                         char *body, double for_s) {
     struct errand *errand = body ? calloc(1, sizeof *errand) : NULL;
     if (!errand) {
         free(body); /* then the seat comes free when its time is over */
@@ -21,88 +21,141 @@ static char *checkin_of(const char *token) {
     return body.data;
 }
 
+/* Keep an event for the program. Only the latest place is of use, and warnings that are over may
+   be left out. */
+static void note(struct claim *claim, int event) {
+    if (claim->plain && event != LICRAFT_ENDED) return;
+    if (claim->events && claim->latest == LICRAFT_QUEUED && event == LICRAFT_QUEUED)
+        claim->events--;
+    if (claim->events == MAX_EVENTS) claim->events -= 2;
+    claim->numbers[claim->events] = ++claim->client->events;
+    claim->kinds[claim->events++] = claim->latest = event;
+    tell(&claim->client->changed);
+}
+
+/* Let other programs of this machine use an offline seat. */
+static void unlock_seat(struct seat *seat) {
+    for (long i = 0; seat->locks && i < seat->count; i++) unlock_file(seat->locks[i]);
+    free(seat->locks);
+    seat->locks = NULL;
+}
+
+static void free_seat(struct seat *seat) {
+    unlock_seat(seat);
+    free(seat->options);
+    free(seat);
+}
+
+/* Free seats that no claim has got. */
+static void free_seats(struct seat *seats) {
+    for (struct seat *seat; (seat = seats); free_seat(seat)) seats = seat->sibling;
+}
+
+/* If its server still counts a seat, it is free at once. */
+static void give_back(struct seat *seat) {
+    if (seat->home && *seat->token)
+        leave_errand(seat->client, seat->home, NULL, checkin_of(seat->token), seat->ttl);
+}
+
+/* End a claim for good, for the reason that it has been given: all its features or none. */
+static void end_claim(struct claim *claim) {
+    for (struct seat *seat = claim->seats; seat; seat = seat->sibling) {
+        if (seat->state == HELD || seat->state == LAPSED) give_back(seat);
+        seat->state = LOST;
+        unlock_seat(seat);
+    }
+    note(claim, claim->seats ? LICRAFT_ENDED : LICRAFT_REFUSED);
+}
+
 /* End a seat, and tell the program if it has got it. */
 static void lose(struct seat *seat, const char *reason) {
-    struct event **last = &seat->client->events;
-    if (seat->state != HELD) return;
     seat->state = LOST;
-    fail(&seat->loss.what, LICRAFT_LOST, "the seat of %s is lost: %s", seat->feature, reason);
-    if (!seat->handle) return;
-    while (*last) last = &(*last)->next;
-    *last = &seat->loss;
-    seat->loss.seat = (licraft_seat *)seat->handle;
-    tell(&seat->client->changed);
+    if (!seat->claim || seat->claim->why.code) return;
+    fail(&seat->claim->why, LICRAFT_LOST, "the seat of %s is lost: %s", seat->feature, reason);
+    end_claim(seat->claim);
+}
+
+static const char *why_over(const struct seat *seat) {
+    return !seat->home ? "its time offline is over"
+           : was_away(seat) && seat->claim && !seat->claim->plain
+               ? "this machine slept, or the program was stopped"
+               : "no license server has renewed it in time";
 }
 
 /* Whether a seat may be used at this moment. Its time is over for good. */
 static int holds(struct seat *seat) {
-    if (seat->state == HELD && clock_s() >= seat->sent_at + seat->ttl) {
-        /* If its server still counts it, it is free at once. */
-        leave_errand(seat->client, seat->home, 0, checkin_of(seat->token), seat->ttl);
-        lose(seat, "no license server has renewed it in time");
+    if (seat->state != HELD || clock_s() < seat->sent_at + seat->ttl) return seat->state == HELD;
+    if (seat->claim && !seat->claim->plain &&
+        (!seat->home || seat->client->grace_s > 0 || was_away(seat))) {
+        seat->state = LAPSED;
+        seat->lapse = why_over(seat);
+        unlock_seat(seat);
+        tell(&seat->client->changed);
+    } else {
+        give_back(seat);
+        lose(seat, why_over(seat));
     }
-    return seat->state == HELD;
+    return 0;
+}
+
+/* Whether all seats of a claim may be used at this moment. */
+static int all_hold(struct claim *claim) {
+    int held = claim->seats != NULL;
+    for (struct seat *seat = claim->seats; seat; seat = seat->sibling) held &= holds(seat);
+    return held;
 }
 
 /* Free a seat that the program has no more, unless a heartbeat for it is under way. */
 static void release(struct seat *seat) {
-    if (!seat->handle && !seat->busy) free(seat);
+    if (!seat->claim && !seat->busy) free_seat(seat);
 }
 
-static void forget_seat(struct seat *seat) {
-    struct seat **at = &seat->client->seats, **name = place_of(seat->handle);
-    struct event **event = &seat->client->events;
-    while (*at != seat) at = &(*at)->next;
-    while (*name != seat) name = &(*name)->next_named;
-    while (*event && *event != &seat->loss) event = &(*event)->next;
-    *at = seat->next;
-    *name = seat->next_named;
-    if (*event) *event = seat->loss.next;
-    seat->handle = 0;
-    if (seat->state == HELD) seat->state = RETURNED;
+static void drop_seat(struct seat *seat) {
+    struct seat **at = &seat->client->seats, **own = &seat->claim->seats;
+    while (*at && *at != seat) at = &(*at)->next;
+    while (*own != seat) own = &(*own)->sibling;
+    if (*at) *at = seat->next;
+    *own = seat->sibling;
+    seat->claim = NULL, seat->state = RETURNED;
     release(seat);
 }
 
-/* Take the oldest event that the program has not heard of. The caller has the lock. */
-static int next_event(struct client *client, struct event *into) {
-    for (struct seat *seat = client->seats; seat; seat = seat->next) holds(seat);
-    if (!client->events) return 0;
-    *into = *client->events;
-    client->events = into->next;
-    return 1;
+/* The seat of a feature, or with NULL the first one. */
+static struct seat *seat_of(struct claim *claim, const char *feature) {
+    struct seat *seat = claim ? claim->seats : NULL;
+    while (seat && feature && strcmp(seat->feature, feature)) seat = seat->sibling;
+    return seat;
 }
 
-/* Tell the program of its losses, one after the other. The caller has the lock, which is open while
-   the program's function runs: that may take as long as it likes, and call all functions here. */
-static void tell_losses(struct client *client) {
-    struct event event;
-    while (!client->telling && !client->closing && next_event(client, &event)) {
-        if (!client->on_lost) continue;
-        client->telling = 1, client->teller = this_thread(), client->told = event.seat;
-        unlock();
-        client->on_lost(event.seat, &event.what, client->context);
-        lock();
-        client->telling = 0;
-        tell(&client->changed);
+/* Give a claim its first seats, or one in place of another whose time has run out. */
+static void add_seats(struct claim *claim, struct seat *seats) {
+    struct client *client = claim->client;
+    struct seat *old = seat_of(claim, seats->feature);
+    for (struct seat *seat = seats; seat; seat = seat->sibling) {
+        seat->claim = claim;
+        if (!seat->home) continue;
+        seat->due_at = seat->sent_at + seat->heartbeat * (1 - 0.5 * chance(client));
+        seat->next = client->seats, client->seats = seat;
     }
+    if (old) {
+        seats->sibling = old->sibling, old->sibling = seats;
+        if (strcmp(old->token, seats->token)) give_back(old);
+        drop_seat(old);
+    } else {
+        claim->seats = seats, claim->place = 0;
+        note(claim, LICRAFT_GRANTED);
+    }
+    tell(&client->changed);
 }
 
-int licraft_valid(licraft_seat *handle, licraft_error *why) {
-    if (!handle) return fail(why, LICRAFT_INVALID, "there is no seat"), 0;
-    lock();
-    struct seat *seat = find_seat(handle);
-    int valid = seat && holds(seat), theirs = (uintptr_t)handle <= inherited;
-    if (seat && why) *why = seat->loss.what;
-    unlock();
-    if (theirs) fail(why, LICRAFT_LOST, "the parent process has the seat");
-    else if (!seat) fail(why, LICRAFT_INVALID, "the seat has been given back");
-    return valid;
-}
-
-double licraft_remaining(licraft_seat *handle) {
-    lock();
-    struct seat *seat = find_seat(handle);
-    double left = seat && holds(seat) ? seat->sent_at + seat->ttl - clock_s() : 0;
-    unlock();
-    return left > 0 ? left : 0;
+static void forget_claim(struct claim *claim) {
+    struct claim **at = &claim->client->claims, **name = place_of(claim->handle);
+    while (claim->seats) drop_seat(claim->seats);
+    while (*at != claim) at = &(*at)->next;
+    while (*name != claim) name = &(*name)->next_named;
+    *at = claim->next;
+    *name = claim->next_named;
+    tell(&claim->client->changed);
+    free(claim->version);
+    free(claim);
 }

@@ -1,99 +1,4 @@
-/* ---- A client and its servers ---- */
-
-/* A server that a list names, or the program, or that has seats. Others are forgotten. */
-struct server {
-    struct server *next;
-    int number, place; /* place: in the pools' lists; behind them those that the program named */
-    int given, drained;
-    int pool;         /* servers of one pool have the same number; 0: it has not said which */
-    double version;   /* of that pool's list */
-    double failed_at; /* 0: it helped the last time */
-    char name[NAME_SIZE], url[URL_SIZE];
-};
-
-#define NOWHERE 100000
-
-/* What is left to do when a program has its answer already. */
-struct errand {
-    struct errand *next;
-    struct server *server;
-    int again; /* ask for a checkout that may have been granted, and check it in */
-    double due_at, until, patience_s;
-    char *body;
-};
-
-/* News for the program. */
-struct event {
-    struct event *next;
-    licraft_seat *seat;
-    licraft_error what;
-};
-
-enum seat_state { HELD, LOST, RETURNED };
-
-struct seat {
-    struct client *client;
-    struct seat *next, *next_named;
-    uintptr_t handle;    /* 0: the program has given it back, or has not got it yet */
-    struct server *home; /* the server that has it */
-    enum seat_state state;
-    struct event loss;
-    long count;
-    double sent_at, ttl, heartbeat;
-    double due_at; /* the next heartbeat */
-    int failures, pending, busy, asked, waits;
-    double confirm; /* the index that a server wants to have confirmed, or -1 */
-    char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
-};
-
-struct client {
-    struct client *next;
-    uintptr_t handle;
-    signal_to changed;
-    struct thread beats, tells; /* one sends heartbeats, and one calls `on_lost` */
-    int guests;                 /* threads that use this memory */
-    int closing, closed;
-    CURLM *idle[IDLE_LINES];
-    int idle_count, lines;
-    struct server *servers, *preferred;
-    int secure, pools;
-    struct seat *seats;
-    struct errand *errands;
-    struct event *events;
-    int telling; /* `teller` is in `on_lost`, about the seat `told` */
-    thread_id teller;
-    licraft_seat *told;
-    double slowest_s; /* what the slowest of the latest heartbeats took */
-    unsigned long long chance;
-    /* These do not change. */
-    char id[NONCE_SIZE];
-    char *about, *ca_file;
-    const char *ca_folder; /* without authorities */
-    struct curl_slist *headers;
-    int by_hand, proves, keys;
-    unsigned char vendor_keys[32 * MAX_KEYS];
-    char fingerprints[17 * MAX_KEYS + 1];
-    void (*on_lost)(licraft_seat *, const licraft_error *, void *);
-    void *context;
-};
-
-static double least(double one, double other) {
-    return one < other ? one : other;
-}
-
-static double most(double one, double other) {
-    return one > other ? one : other;
-}
-
-static double within(double low, double value, double high) {
-    return most(low, least(value, high));
-}
-
-/* From 0 to 1, so that clients that began together do not ask together. */
-static double chance(struct client *client) {
-    client->chance = client->chance * 6364136223846793005ULL + 1442695040888963407ULL;
-    return (double)(client->chance >> 11) / 9007199254740992.0;
-}
+/* ---- The servers of a client, and in which order they are asked ---- */
 
 /* Bring a URL into the form `http://host:port`, perhaps with the path of a proxy in front of the
    servers; 0 if it is none. Nothing else is ever asked. */
@@ -227,3 +132,12 @@ static struct server *next_server(struct client *client, struct walk *walk) {
     unlock();
     return best;
 }
+
+/* One request to a server. libcurl or WinHTTP carries it: each has the same functions below. */
+struct request {
+    void *call; /* theirs; NULL: it could not be begun */
+    int done;
+    long status; /* 0 unless the whole answer has come */
+    struct text answer;
+    char fault[FAULT_SIZE];
+};

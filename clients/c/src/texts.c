@@ -29,6 +29,21 @@ static void add(struct text *text, const char *more) {
     add_bytes(text, more, strlen(more));
 }
 
+static char *copy_of(const char *text) {
+    char *copy = malloc(strlen(text) + 1);
+    return copy ? strcpy(copy, text) : NULL;
+}
+
+static void to_lower(char *text) {
+    for (; *text; text++)
+        if (*text >= 'A' && *text <= 'Z') *text = (char)(*text + 32);
+}
+
+/* Write bytes as hexadecimal digits, and a zero behind them. */
+static void to_hex(const unsigned char *bytes, int count, char *into) {
+    for (int i = 0; i < count; i++) snprintf(into + 2 * i, 3, "%02x", bytes[i]);
+}
+
 /* The length of the UTF-8 character that `at` begins with; 0 if it is none. */
 static int character(const char *at) {
     const unsigned char *byte = (const unsigned char *)at;
@@ -80,10 +95,9 @@ static void put(struct text *text, const char *pattern, ...) {
             snprintf(digits, sizeof digits, "%.0f", va_arg(values, double));
             add(text, digits);
         } else if (*pattern == '%') {
-            double number = va_arg(values, double);
-            long whole = (long)number;
-            snprintf(digits, sizeof digits, "%ld.%03d", whole,
-                     (int)((number - (double)whole) * 1000));
+            long long number = (long long)(va_arg(values, double) * 1000);
+            snprintf(digits, sizeof digits, "%s%.0f.%03d", number < 0 ? "-" : "",
+                     (double)(llabs(number) / 1000), (int)(llabs(number) % 1000));
             add(text, digits);
         } else {
             add_bytes(text, *pattern == '\'' ? "\"" : pattern, 1);
@@ -116,4 +130,24 @@ static int fail(licraft_error *error, int code, const char *format, ...) {
         at += length ? length : 1;
     }
     return code;
+}
+
+/* Decode base64, of either alphabet, with blanks or without; the number of bytes, or -1. */
+static long base64(const char *from, size_t length, unsigned char *into, size_t size) {
+    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    unsigned long bits = 0;
+    size_t count = 0;
+    int held = 0;
+    for (; length && *from != '='; from++, length--) {
+        char digit = *from == '-' ? '+' : *from == '_' ? '/' : *from;
+        const char *found = digit ? strchr(digits, digit) : NULL;
+        if (digit == '\n' || digit == '\r' || digit == ' ') continue;
+        if (!found) return -1;
+        bits = (bits << 6 | (unsigned long)(found - digits)) & 0xffffff;
+        if ((held += 6) < 8) continue;
+        held -= 8;
+        if (count == size) return -1;
+        into[count++] = (unsigned char)(bits >> held & 0xff);
+    }
+    return (long)count;
 }

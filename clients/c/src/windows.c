@@ -1,8 +1,13 @@
 /* ---- Windows: clock, lock, thread, names ---- */
 
+#ifndef WIN32_LEAN_AND_MEAN
+#define WIN32_LEAN_AND_MEAN /* else it brings sockets that libcurl's header does not want */
+#endif
 #include <process.h>
-#include <time.h>
 #include <windows.h>
+#ifdef _MSC_VER
+#pragma comment(lib, "advapi32")
+#endif
 
 typedef DWORD thread_id;
 typedef CONDITION_VARIABLE signal_to;
@@ -81,10 +86,6 @@ static long this_process(void) {
     return (long)GetCurrentProcessId();
 }
 
-static void nap(void) {
-    Sleep(2);
-}
-
 static void hush_begin(struct hush *hush) {
     (void)hush;
 }
@@ -102,13 +103,52 @@ static int random_bytes(unsigned char *into, size_t size) {
     return 1;
 }
 
-static int keep_private(void *unused, curl_socket_t connection, curlsocktype purpose) {
-    (void)unused, (void)purpose;
-    SetHandleInformation((HANDLE)connection, HANDLE_FLAG_INHERIT, 0);
-    return CURL_SOCKOPT_OK;
+#if !defined LICRAFT_WINHTTP
+static void nap(void) {
+    Sleep(2);
 }
 
-static void host_name(char *into, size_t size) {
-    const char *name = getenv("COMPUTERNAME");
-    snprintf(into, size, "%s", name ? name : "");
+static BOOL CALLBACK run_once(INIT_ONCE *once, void *work, void **unused) {
+    (void)once, (void)unused;
+    (*(void (**)(void))work)();
+    return TRUE;
+}
+
+/* Do the one piece of work that a process needs once. */
+static void once(void (*work)(void)) {
+    static INIT_ONCE done = INIT_ONCE_STATIC_INIT;
+    InitOnceExecuteOnce(&done, run_once, &work, NULL);
+}
+#endif
+
+/* A text as Windows wants it, in PATH_SIZE characters; an empty one if it does not fit. */
+static wchar_t *wide(const char *text, wchar_t *into) {
+    if (!MultiByteToWideChar(CP_UTF8, 0, text, -1, into, PATH_SIZE)) *into = 0;
+    return into;
+}
+
+static void add_wide(struct text *text, const wchar_t *more) {
+    char bytes[3 * PATH_SIZE];
+    add(text,
+        WideCharToMultiByte(CP_UTF8, 0, more, -1, bytes, sizeof bytes, NULL, NULL) ? bytes : "");
+}
+
+/* Add a variable of the environment; 0 if it is empty. */
+static int add_variable(struct text *text, const char *name) {
+    wchar_t named[PATH_SIZE], value[PATH_SIZE];
+    DWORD length = GetEnvironmentVariableW(wide(name, named), value, PATH_SIZE);
+    if (!length || length >= PATH_SIZE) return 0;
+    return add_wide(text, value), 1;
+}
+
+static void add_account(struct text *text) {
+    wchar_t name[257];
+    DWORD size = sizeof name / sizeof *name;
+    add_wide(text, GetUserNameW(name, &size) ? name : L"");
+}
+
+static void add_host(struct text *text) {
+    wchar_t name[257];
+    DWORD size = sizeof name / sizeof *name;
+    add_wide(text, GetComputerNameExW(ComputerNamePhysicalDnsHostname, name, &size) ? name : L"");
 }

@@ -35,6 +35,14 @@ static const char *const answers[] = {
     "\"removed\"}]}",
     "{\"status\":503,\"code\":\"no_quorum\",\"detail\":\"\\u001b[31mno "
     "majority\",\"retry_after\":1.5}",
+    "{\"ticket\":{\"id\":\"a.1\",\"feature\":\"cad\",\"count\":2,\"machine\":[\"abcdef\"],"
+    "\"pool_key\":\"AAAA\",\"code\":\"LIC1.e30.CCCC\",\"taken\":1000,\"until\":2000,\"options\":"
+    "{\"share\":\"user, host\",\"share_limit\":\"3\"}},\"asked_s\":1.8e9,\"moment\":{\"seen_s\":"
+    "1.8e9,\"steady_s\":5.5,\"boot\":\"b\",\"ahead_s\":-0.1},\"signed\":\"OFF1.e30.EEEE\"}",
+    "{\"authorizations\":[{\"feature\":\"sim\"},{\"feature\":\"cad\",\"count\":2,\"id\":\"a\","
+    "\"token\":\"t\",\"ttl\":6,\"idle_after\":9}],\"expires\":\"2027-12-31\",\"options\":"
+    "{\"replaces\":\"x\",\"a\":\"b\"},\"waiting\":[{\"feature\":\"cad\",\"place\":3}]}",
+    "cad, sim = 2,cam=30 Release Candidate 2 v1.0b2",
     "http://alpha:7700, 7700@beta:7701@gamma; https://[fe80::1%25eth0]:7700/ delta:7700",
     "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n"
     "-----END PUBLIC KEY-----\n",
@@ -68,6 +76,28 @@ static char *damaged(const char *text) {
     return fitting;
 }
 
+/* Read a text as the file of an offline seat, whose hash is right. */
+static void read_as_file(const char *text, struct seat *seat) {
+    struct text file = {0};
+    struct saved saved = {0};
+    struct traits traits = {1, {"abcdef"}};
+    unsigned char digest[32];
+    char hash[65];
+    sha256_of(text, strlen(text), digest);
+    to_hex(digest, 32, hash);
+    add(&file, text), add(&file, "\n"), add(&file, hash);
+    strcpy(saved.id, "a.1"), strcpy(seat->feature, "cad");
+    if (file.data && parse_saved(file.data, &saved)) {
+        catch_up(&saved);
+        places_of(&saved), count_from(&saved, seat);
+        seat->client->proves = (int)pick(2);
+        fault_of_saved(&saved, seat, &traits, NULL);
+        seat->client->proves = 1;
+    }
+    free_saved(&saved);
+    free(file.data);
+}
+
 static void read_everything(struct client *client, struct seat *seat, const char *text) {
     struct answer answer = {0};
     struct wish wish = {0};
@@ -77,22 +107,34 @@ static void read_everything(struct client *client, struct seat *seat, const char
     answer.status = pick(2) ? 200 : 503;
     answer.body = json(text);
     answer.sent_at = clock_s();
-    wish.feature = "cad", wish.count = 2;
+    struct want want = {"cad", 2};
     understand(client, home, &answer, "results", &why);
     seat->state = HELD, seat->sent_at = clock_s(), seat->ttl = 60, seat->waits = seat->asked = 1;
     strcpy(seat->id, "a.1");
     beat_proved(&seat, 1, answer.body, "nonce");
     for (const char *result = first(member(answer.body, "results")); result; result = next(result))
         take_result(client, seat, home, result, answer.sent_at);
-    vendor_licensed(client, member(answer.body, "proof"), "cad", "AAAA");
     struct seat granted = {0};
-    read_seat(client, &wish, home, &answer, &granted);
+    struct claim claim = {0};
+    granted.client = claim.client = client, granted.home = home;
+    read_seat(&wish, &want, first_granted(pick(2) ? ONE_PATH : SEVERAL_PATH, answer.body),
+              &granted);
+    vendor_licensed(&granted, member(answer.body, "proof"));
+    read_license(&granted, answer.body);
+    wish.wants[0] = want, wish.features = 1;
+    note_place(&claim, &wish, member(answer.body, "waiting"));
+    read_as_file(text, &granted);
+    free(granted.options);
+    covers(text, "R2026a SP1"), covers("v5.6.0-rc1", text);
+    struct job *job = new_job(&claim, text, 0);
+    if (job) read_wants(job, 1, &why);
+    free_job(job);
     read_vendor_keys(client, text);
     site_vouched(member(answer.body, "proof"), "cad", key);
     read_servers(client, text, &why);
+    free(client->authorization);
+    client->authorization = NULL;
     read_token(client, text, &why);
-    curl_slist_free_all(client->headers);
-    client->headers = NULL;
 }
 
 static void fuzz(unsigned long long seed, long rounds) {
@@ -101,8 +143,6 @@ static void fuzz(unsigned long long seed, long rounds) {
     struct client *client = find_client(licraft_open(&settings, NULL));
     struct seat *seat = calloc(1, sizeof *seat);
     if (!client || !seat) exit(1);
-    curl_slist_free_all(client->headers);
-    client->headers = NULL;
     client->proves = 1;
     seat->client = client;
     for (state = seed; rounds > 0; rounds--) {
@@ -129,6 +169,7 @@ static void answer_late(const char *text) {
     struct seat *seat = calloc(1, sizeof *seat);
     if (!seat) exit(1);
     seat->client = client, seat->ttl = 60, seat->sent_at = clock_s() - 61, seat->confirm = -1;
+    seat->home = client->servers, strcpy(seat->token, "a|alpha|1");
     take_result(client, seat, client->servers, json(text), clock_s() - 2);
     printf("%s, %s, %s\n", seat->state == HELD ? "held" : "lost",
            seat->confirm < 0 ? "not confirmed" : "confirmed",
@@ -160,16 +201,17 @@ static void grant_late(const char *text) {
         struct line line = {0};
         struct wish wish = {0};
         struct answer answer = {0};
-        line.client = client, wish.feature = "cad", wish.count = 1;
+        line.client = client, wish.claim = new_claim(client, "cad")->handle;
+        wish.wants->feature = "cad", wish.wants->count = 1, wish.features = 1;
         answer.status = 201, answer.body = json(text), answer.sent_at = clock_s();
         client->guests = 1;
         client->closing = !before;
-        take(&line, &wish, client->servers, &answer);
+        int code = take(&line, &wish, client->servers, &answer) == DONE ? 0 : wish.why.code;
+        licraft_error why;
         client->closing = 1;
-        licraft_seat *seat = hand_out(client, wish.seat, &wish.why);
+        licraft_seat *seat = hand_out(client, &wish, code, &why);
         return_all(client);
-        printf("%s, %s\n", seat ? "granted" : wish.why.text,
-               client->errands ? "given back" : "kept");
+        printf("%s, %s\n", seat ? "granted" : why.text, client->errands ? "given back" : "kept");
         destroy(client);
     }
 }
@@ -197,6 +239,33 @@ static void show_servers(const char *text) {
     destroy(client);
 }
 
+/* Say for each line `LICENSED|ASKED` of the input whether one version covers the other. */
+static void compare_versions(void) {
+    char line[200], *asked;
+    while (fgets(line, sizeof line, stdin) && (asked = strchr(line, '|'))) {
+        *asked++ = 0, asked[strcspn(asked, "\n")] = 0;
+        printf("%d\n", covers(line, asked));
+    }
+}
+
+static void show_traits(const char *root) {
+    struct traits traits;
+    find_traits(&traits, root);
+    for (int i = 0; i < traits.count; i++) puts(traits.hashes[i]);
+}
+
+/* Say for each line with a moment and the clocks of now which moment follows; `-` is no boot. */
+static void follow_moments(void) {
+    struct moment last, now;
+    char time[32];
+    while (scanf("%lf %lf %63s %lf %lf %lf %63s", &last.seen_s, &last.steady_s, last.boot,
+                 &last.ahead_s, &now.seen_s, &now.steady_s, now.boot) == 7) {
+        last.boot[strcspn(last.boot, "-")] = now.boot[strcspn(now.boot, "-")] = 0;
+        follow(&last, &now);
+        printf("%.0f %.0f %d %s\n", now.seen_s, now.ahead_s, now.unsure, iso(now.seen_s, time));
+    }
+}
+
 int main(int count, char **arguments) {
     char line[20000], text[20000];
     if (count > 2) {
@@ -206,6 +275,9 @@ int main(int count, char **arguments) {
         else if (!strcmp(part, "restart")) restart(with);
         else if (!strcmp(part, "move")) move_often(with);
         else if (!strcmp(part, "servers")) show_servers(with);
+        else if (!strcmp(part, "versions")) compare_versions();
+        else if (!strcmp(part, "traits")) show_traits(with);
+        else if (!strcmp(part, "moments")) follow_moments();
         else fuzz(strtoull(part, NULL, 10), atol(with));
         return 0;
     }

@@ -1,0 +1,95 @@
+/* ---- libcurl, found when the program runs. Its numbers and layouts stay as long as its name is
+   libcurl.so.4: https://curl.se/libcurl/abi.html ---- */
+
+#include <dlfcn.h>
+
+#ifndef LICRAFT_CURL_NAMES
+#if defined __APPLE__
+#define LICRAFT_CURL_NAMES "/usr/lib/libcurl.4.dylib"
+#else
+#define LICRAFT_CURL_NAMES "libcurl.so.4", "libcurl-gnutls.so.4", "libcurl-nss.so.4"
+#endif
+#endif
+
+typedef void CURL, CURLM;
+typedef int CURLcode, CURLoption, CURLMoption, CURLINFO, curl_socket_t, curlsocktype;
+struct curl_slist;
+
+typedef struct {
+    int msg;
+    CURL *easy_handle;
+    union {
+        void *whatever;
+        CURLcode result;
+    } data;
+} CURLMsg;
+
+typedef struct {
+    int age;
+    const char *version;
+    unsigned version_num;
+} curl_version_info_data;
+
+enum {
+    CURLE_OK = 0,
+    CURLM_OK = 0,
+    CURLMSG_DONE = 1,
+    CURLVERSION_FIRST = 0,
+    CURL_GLOBAL_DEFAULT = 3,
+    CURL_HTTP_VERSION_1_1 = 2,
+    CURL_SOCKOPT_OK = 0,
+    CURL_SOCKOPT_ERROR = 1,
+    CURLOPT_HTTP_VERSION = 84,
+    CURLOPT_DNS_CACHE_TIMEOUT = 92,
+    CURLOPT_NOSIGNAL = 99,
+    CURLOPT_SSL_OPTIONS = 216,
+    CURLOPT_WRITEDATA = 10001,
+    CURLOPT_URL = 10002,
+    CURLOPT_PROXY = 10004,
+    CURLOPT_ERRORBUFFER = 10010,
+    CURLOPT_POSTFIELDS = 10015,
+    CURLOPT_HTTPHEADER = 10023,
+    CURLOPT_CAINFO = 10065,
+    CURLOPT_CAPATH = 10097,
+    CURLOPT_PRIVATE = 10103,
+    CURLOPT_WRITEFUNCTION = 20011,
+    CURLOPT_SOCKOPTFUNCTION = 20148,
+    CURLINFO_PRIVATE = 0x100015,
+    CURLINFO_RESPONSE_CODE = 0x200002,
+    CURLINFO_NAMELOOKUP_TIME = 0x300004,
+    CURLINFO_PRETRANSFER_TIME = 0x300006
+};
+
+#define CURL_FUNCTIONS(EACH)                                                                       \
+    EACH(CURLcode, curl_global_init, (long))                                                       \
+    EACH(curl_version_info_data *, curl_version_info, (int))                                       \
+    EACH(struct curl_slist *, curl_slist_append, (struct curl_slist *, const char *))              \
+    EACH(void, curl_slist_free_all, (struct curl_slist *))                                         \
+    EACH(CURL *, curl_easy_init, (void))                                                           \
+    EACH(CURLcode, curl_easy_setopt, (CURL *, CURLoption, ...))                                    \
+    EACH(CURLcode, curl_easy_getinfo, (CURL *, CURLINFO, ...))                                     \
+    EACH(const char *, curl_easy_strerror, (CURLcode))                                             \
+    EACH(void, curl_easy_cleanup, (CURL *))                                                        \
+    EACH(CURLM *, curl_multi_init, (void))                                                         \
+    EACH(int, curl_multi_setopt, (CURLM *, CURLMoption, ...))                                      \
+    EACH(int, curl_multi_add_handle, (CURLM *, CURL *))                                            \
+    EACH(int, curl_multi_remove_handle, (CURLM *, CURL *))                                         \
+    EACH(int, curl_multi_perform, (CURLM *, int *))                                                \
+    EACH(int, curl_multi_wait, (CURLM *, void *, unsigned, int, int *))                            \
+    EACH(CURLMsg *, curl_multi_info_read, (CURLM *, int *))                                        \
+    EACH(int, curl_multi_cleanup, (CURLM *))
+
+#define DECLARE(type, name, parameters) static type(*name) parameters;
+#define FIND(type, name, parameters) &&(*(void **)&name = dlsym(library, #name))
+
+CURL_FUNCTIONS(DECLARE)
+
+/* The library stays loaded: its threads that look for names may outlive a client. */
+static int load_curl(void) {
+    static const char *const names[] = {LICRAFT_CURL_NAMES};
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        void *library = dlopen(names[i], RTLD_NOW | RTLD_LOCAL);
+        if (library CURL_FUNCTIONS(FIND)) return 1;
+    }
+    return 0;
+}

@@ -1,0 +1,198 @@
+/* ---- The traits of this machine, as licraft/offline/machine.py finds them ---- */
+
+#define MAX_TRAITS 16
+
+struct traits {
+    int count;
+    char hashes[MAX_TRAITS][7];
+};
+
+static int has_trait(const struct traits *traits, const char *hash) {
+    for (int i = 0; i < traits->count; i++)
+        if (!strcmp(traits->hashes[i], hash)) return 1;
+    return 0;
+}
+
+static void add_trait(struct traits *traits, const char *kind, const char *value, size_t size) {
+    struct text text = {0};
+    unsigned char digest[32];
+    char hash[7];
+    while (size && strchr(" \n", *value)) value++, size--; /* and zeros */
+    while (size && strchr(" \n", value[size - 1])) size--;
+    if (!size) return;
+    add(&text, "licraft "), add(&text, kind), add(&text, " "), add_bytes(&text, value, size);
+    if (text.data && sha256_of(text.data, text.size, digest) && traits->count < MAX_TRAITS) {
+        to_hex(digest, 3, hash);
+        if (!has_trait(traits, hash)) strcpy(traits->hashes[traits->count++], hash);
+    }
+    free(text.data);
+}
+
+#if defined _WIN32
+
+/* The machine's own id and its board, from the table that its firmware has (SMBIOS). */
+static void in_firmware(struct traits *traits, const char *table, size_t size) {
+    while (size >= 4 && (unsigned char)table[1] >= 4) {
+        size_t length = (unsigned char)table[1], end = length;
+        while (end + 1 < size && (table[end] || table[end + 1])) end++;
+        if (end + 1 >= size) return;
+        if (*table == 1 && size >= 24) add_trait(traits, "machine", table + 8, 16);
+        if (*table == 2) add_trait(traits, "board", table + length, end - length);
+        table += end + 2, size -= end + 2;
+    }
+}
+
+static void system_traits(struct traits *traits, const char *root) {
+    const DWORD smbios = 0x52534d42;
+    HMODULE library = LoadLibraryExW(L"rpcrt4.dll", NULL, LOAD_LIBRARY_SEARCH_SYSTEM32);
+    FARPROC found = library ? GetProcAddress(library, "UuidCreateSequential") : NULL;
+    long(WINAPI * make_id)(GUID *) = (long(WINAPI *)(GUID *))(void (*)(void))found;
+    struct text system = {0};
+    wchar_t value[256] = L"";
+    DWORD size = sizeof value - sizeof *value;
+    char card[13];
+    GUID id;
+    HKEY key;
+    (void)root;
+    if (make_id && !make_id(&id) && !(id.Data4[2] & 1)) { /* its end is a network card's address */
+        to_hex(id.Data4 + 2, 6, card);
+        add_trait(traits, "card", card, 12);
+    }
+    if (library) FreeLibrary(library);
+    if (!RegOpenKeyExW(HKEY_LOCAL_MACHINE, L"SOFTWARE\\Microsoft\\Cryptography", 0,
+                       KEY_READ | KEY_WOW64_64KEY, &key)) {
+        if (!RegQueryValueExW(key, L"MachineGuid", NULL, NULL, (BYTE *)value, &size))
+            add_wide(&system, value);
+        RegCloseKey(key);
+    }
+    if (system.data) add_trait(traits, "system", system.data, system.size);
+    free(system.data);
+    size = GetSystemFirmwareTable(smbios, 0, NULL, 0);
+    char *table = size > 8 ? malloc(size) : NULL;
+    if (table && GetSystemFirmwareTable(smbios, 0, table, size) == size)
+        in_firmware(traits, table + 8, size - 8);
+    free(table);
+}
+
+#elif defined __APPLE__
+
+static void system_traits(struct traits *traits, const char *root) {
+    FILE *told = popen("/usr/sbin/ioreg -rd1 -c IOPlatformExpertDevice", "r");
+    char line[1000], kind[20], value[200];
+    (void)root;
+    while (told && fgets(line, sizeof line, told))
+        if (sscanf(line, " \"IOPlatform%19[^\"]\" = \"%199[^\"]", kind, value) == 2 &&
+            (!strcmp(kind, "UUID") || !strcmp(kind, "SerialNumber")))
+            add_trait(traits, kind, value, strlen(value));
+    if (told) pclose(told);
+}
+
+#else
+
+#include <glob.h>
+
+static int is_after(const struct text *one, const struct text *other) {
+    int order = memcmp(one->data, other->data, one->size < other->size ? one->size : other->size);
+    return order ? order > 0 : one->size > other->size;
+}
+
+/* Whether a device is no guest, as a docking station or a stick is. */
+static int is_inside(const char *device) {
+    char *real = realpath(device, NULL);
+    int inside = real && !strstr(real, "/usb");
+    free(real);
+    return inside;
+}
+
+static int has_file(const char *folder, const char *name, struct text *content) {
+    char path[2 * PATH_SIZE];
+    snprintf(path, sizeof path, "%s/%s", folder, name);
+    return content ? read_file(path, content) : !access(path, F_OK);
+}
+
+/* Whether a network card is one with a wire and an address of its own. */
+static int is_wired(const char *card) {
+    struct text given = {0};
+    int wired = has_file(card, "device", NULL) && !has_file(card, "phy80211", NULL) &&
+                has_file(card, "addr_assign_type", &given) && number_of(given.data, -1) == 0;
+    free(given.data);
+    return wired;
+}
+
+/* Put a value among the greatest two, or free it. */
+static void keep_greatest(struct text greatest[2], struct text value) {
+    for (int i = 0; i < 2 && value.data; i++) {
+        struct text there = greatest[i];
+        if (!there.data || is_after(&value, &there)) greatest[i] = value, value = there;
+        else if (!is_after(&there, &value)) break;
+    }
+    free(value.data);
+}
+
+/* Two of a kind, the same ones whatever the system calls them today. */
+static void add_some(struct traits *traits, const char *kind, const char *root,
+                     const char *const *patterns) {
+    struct text greatest[2] = {{0}, {0}};
+    char path[PATH_SIZE];
+    for (; *patterns; patterns++) {
+        glob_t found = {0};
+        snprintf(path, sizeof path, "%s/%s", root, *patterns);
+        size_t count = glob(path, 0, NULL, &found) ? 0 : found.gl_pathc;
+        for (size_t i = 0; i < count; i++) {
+            struct text value = {0};
+            char *device = found.gl_pathv[i];
+            read_file(device, &value);
+            *strrchr(device, '/') = 0;
+            if (is_inside(device) && (!strstr(*patterns, "/net/") || is_wired(device)))
+                keep_greatest(greatest, value);
+            else free(value.data);
+        }
+        globfree(&found);
+    }
+    for (int i = 1; i >= 0; i--) {
+        if (greatest[i].data) add_trait(traits, kind, greatest[i].data, greatest[i].size);
+        free(greatest[i].data);
+    }
+}
+
+static void system_traits(struct traits *traits, const char *root) {
+    static const char *const own[] = {"system", "etc/machine-id", "board",
+                                      "proc/device-tree/serial-number"};
+    static const char *const disks[] = {"sys/class/nvme/nvme*/serial",
+                                        "sys/block/mmcblk*/device/cid",
+                                        "sys/block/sd*/device/vpd_pg80", NULL};
+    static const char *const cards[] = {"sys/class/ieee80211/*/macaddress",
+                                        "sys/class/net/*/address", NULL};
+    for (int i = 0; i < 4; i += 2) {
+        struct text value = {0};
+        if (has_file(root, own[i + 1], &value)) add_trait(traits, own[i], value.data, value.size);
+        free(value.data);
+    }
+    add_some(traits, "disk", root, disks);
+    add_some(traits, "card", root, cards);
+}
+
+#endif
+
+/* `root` is empty, unless a test has made up a machine. */
+static void find_traits(struct traits *traits, const char *root) {
+    struct text name = {0};
+    traits->count = 0;
+    add_host(&name);
+    if (name.data)
+        to_lower(name.data), add_trait(traits, "name", name.data, strcspn(name.data, "."));
+    free(name.data);
+    system_traits(traits, root);
+}
+
+/* Whether more than half of the traits in a ticket are those of this machine. */
+static int fits(const char *taken_on, const struct traits *here) {
+    int all = 0, same = 0;
+    for (const char *one = first(taken_on); one; one = next(one)) all++;
+    for (int i = 0; i < here->count; i++) {
+        const char *one = first(taken_on);
+        while (one && !says(one, here->hashes[i])) one = next(one);
+        same += one != NULL;
+    }
+    return 2 * same > all;
+}
