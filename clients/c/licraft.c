@@ -1452,7 +1452,8 @@ static void CALLBACK hear(HINTERNET handle, DWORD_PTR context, DWORD status, voi
         note_step(call, status, size);
     } else if (status == WINHTTP_CALLBACK_STATUS_SENDING_REQUEST && call->authorities &&
                !is_trusted(handle, call->authorities)) {
-        /* The access token has not been sent yet. */
+        /* Nothing has been sent yet, and closing ends the request: .NET's WinHttpHandler checks
+           certificates in this way. Wine sends the request all the same. */
         note_step(call, WINHTTP_CALLBACK_STATUS_REQUEST_ERROR, ERROR_WINHTTP_SECURE_FAILURE);
         close_call(call);
     } else {
@@ -3549,6 +3550,7 @@ struct moment {
  */
 struct saved {
     char id[ID_SIZE], held[48];
+    char mark[48]; /* of the file that it was read from; empty: it is the pool's answer */
     char *ticket, *signed_text; /* JSON: an object, and a string or NULL */
     int by_text;
     double asked_s;
@@ -3715,6 +3717,7 @@ static int read_saved(const struct client *client, const char *id, struct saved 
     char path[PATH_SIZE];
     memset(saved, 0, sizeof *saved);
     snprintf(saved->id, sizeof saved->id, "%s", id);
+    mark_of_file(client, id, ".seat", saved->mark);
     int good =
         read_file(file_of(client, id, ".seat", path), &text) && parse_saved(text.data, saved);
     free(text.data);
@@ -3724,12 +3727,13 @@ static int read_saved(const struct client *client, const char *id, struct saved 
 }
 
 /* Write the file of some seats: a crash leaves the old one or the new one. No time is rounded in
-   their favor. */
+   their favor. If another program has written it since it was read, that may be a renewal, and
+   stays. */
 static void save(const struct client *client, const struct saved *saved) {
     const struct moment *moment = &saved->moment;
     struct text text = {0};
     unsigned char digest[32];
-    char hash[65], ending[NONCE_SIZE + 5] = ".", path[PATH_SIZE], fresh[PATH_SIZE];
+    char hash[65], ending[NONCE_SIZE + 5] = ".", mark[48], path[PATH_SIZE], fresh[PATH_SIZE];
     put(&text, "{'ticket':"), add(&text, saved->ticket);
     put(&text, ",'asked_s':%,'moment':{'seen_s':%,'steady_s':%,'boot':?,'ahead_s':%}",
         saved->asked_s, moment->seen_s + 0.001, moment->steady_s, moment->boot, moment->ahead_s);
@@ -3741,6 +3745,7 @@ static void save(const struct client *client, const struct saved *saved) {
         add(&text, "\n"), add(&text, hash), add(&text, "\n");
         file_of(client, saved->id, strcat(ending, ".new"), fresh);
         if (text.failed || !write_file(fresh, text.data, text.size) ||
+            (*saved->mark && strcmp(saved->mark, mark_of_file(client, saved->id, ".seat", mark))) ||
             !move_file(fresh, file_of(client, saved->id, ".seat", path)))
             remove_file(fresh);
     }

@@ -7,8 +7,8 @@
 
        cc program.c licraft.c -lcurl -lpthread
 
-   docs/c.rst explains how to use them. With -DLICRAFT_PRIVATE other parts of the process do not see
-   these functions: so a program and its plugins can each have a copy.
+   docs/c.rst has other ways, and an example. With -DLICRAFT_PRIVATE other parts of the process do
+   not see these functions: so a program and its plugins can each have a copy.
 
    Every function may be called from any thread, but not from a signal's handler. In a child process
    made by fork a seat of its parent is not valid, and nothing here touches it; the child may open a

@@ -4,7 +4,9 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import Any
 
 import pytest
@@ -14,6 +16,7 @@ SOURCES = ROOT / "clients/c"
 STRICT = ["-g", "-O0", "-std=c99", "-Wall", "-Wextra", "-Werror", "-pedantic"]
 MEMORY = "-fsanitize=address,undefined", "-fno-sanitize-recover=all"
 THREADS = ("-fsanitize=thread",)
+LOADED = "-DLICRAFT_LOAD_CURL"
 SAID: dict[str, Any] = {"capture_output": True, "text": True}
 SLICE_S = 1.0
 """How long a request waits in a server's queue here, before it is sent anew."""
@@ -35,7 +38,8 @@ def build(folder: Path, name: str, *flags: str, proofs: str = "openssl") -> Path
     sources = [str(SOURCES / name)]
     if name != "tests/reader.c":  # that one includes it
         sources.append(str(SOURCES / "licraft.c"))
-    libraries = ["-lcurl", "-lcrypto" if proofs == "openssl" else "-lsodium", "-lpthread"]
+    curl = "-ldl" if LOADED in flags else "-lcurl"
+    libraries = [curl, "-lcrypto" if proofs == "openssl" else "-lsodium", "-lpthread"]
     posix = ["-D_POSIX_C_SOURCE=200809L", f"-DLICRAFT_{proofs.upper()}"]
     command = [compiler, *STRICT, *posix, *flags, *sources, "-o", str(built), *libraries]
     done = subprocess.run(command, **SAID)
@@ -43,15 +47,21 @@ def build(folder: Path, name: str, *flags: str, proofs: str = "openssl") -> Path
     return built
 
 
+@cache
+def build_once(base: Path, name: str, *flags: str) -> Path:
+    """The same for all modules of a run."""
+    return build(Path(mkdtemp(dir=base)), name, *flags)
+
+
 @pytest.fixture(scope="module", name="commands")
 def commands_fixture(tmp_path_factory) -> Path:
     times = f"-DSLICE_S={SLICE_S}", f"-DCLOSE_S={CLOSE_S}"
-    return build(tmp_path_factory.mktemp("c"), "tests/commands.c", *MEMORY, *times)
+    return build_once(tmp_path_factory.getbasetemp(), "tests/commands.c", *MEMORY, *times)
 
 
 @pytest.fixture(scope="module", name="reader")
 def reader_fixture(tmp_path_factory) -> Path:
-    return build(tmp_path_factory.mktemp("reader"), "tests/reader.c", *MEMORY)
+    return build_once(tmp_path_factory.getbasetemp(), "tests/reader.c", *MEMORY)
 
 
 class Program:

@@ -297,6 +297,8 @@ def test_json_is_read_as_others_read_it(reader):
 def test_an_answer_that_comes_too_late_revives_nothing(reader, result, outcome):
     said = subprocess.run([reader, "answer", json.dumps(result)], **SAID, check=True)
     assert said.stdout.strip() == outcome
+    said = subprocess.run([reader, "lapsed", json.dumps(result)], **SAID, check=True)
+    assert said.stdout == "lapsed, not confirmed\n"
 
 
 @pytest.mark.parametrize(("shorter_s", "valid"), [(0, 1), (20, 0), (1_000_000, 0)])

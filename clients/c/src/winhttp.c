@@ -134,7 +134,8 @@ static void CALLBACK hear(HINTERNET handle, DWORD_PTR context, DWORD status, voi
         note_step(call, status, size);
     } else if (status == WINHTTP_CALLBACK_STATUS_SENDING_REQUEST && call->authorities &&
                !is_trusted(handle, call->authorities)) {
-        /* The access token has not been sent yet. */
+        /* Nothing has been sent yet, and closing ends the request: .NET's WinHttpHandler checks
+           certificates in this way. Wine sends the request all the same. */
         note_step(call, WINHTTP_CALLBACK_STATUS_REQUEST_ERROR, ERROR_WINHTTP_SECURE_FAILURE);
         close_call(call);
     } else {

@@ -178,6 +178,26 @@ static void answer_late(const char *text) {
     destroy(client);
 }
 
+/* The same for a seat of a request, which asks for a new one. */
+static void answer_lapsed(const char *text) {
+    struct client *client = open_client("http://alpha:7700");
+    struct claim *claim = new_claim(client, "cad");
+    struct seat *seat = calloc(1, sizeof *seat);
+    if (!claim || !seat) exit(1);
+    client->grace_s = 10;
+    seat->client = client, seat->home = client->servers, seat->confirm = -1;
+    seat->ttl = 60, seat->sent_at = clock_s() - 61;
+    add_seats(claim, seat);
+    take_result(client, seat, client->servers, json(text), clock_s() - 2);
+    printf("%s, %s\n",
+           remaining(claim) > 0 ? "held"
+           : claim->why.code    ? "lost"
+                                : "lapsed",
+           seat->confirm < 0 ? "not confirmed" : "confirmed");
+    forget_claim(claim);
+    destroy(client);
+}
+
 /* Whether a seat is valid after the program was started again from a checkpoint, on a machine with
    an uptime that is shorter by so many seconds. */
 static void restart(const char *shorter) {
@@ -271,6 +291,7 @@ int main(int count, char **arguments) {
     if (count > 2) {
         const char *part = arguments[1], *with = arguments[2];
         if (!strcmp(part, "answer")) answer_late(with);
+        else if (!strcmp(part, "lapsed")) answer_lapsed(with);
         else if (!strcmp(part, "grant")) grant_late(with);
         else if (!strcmp(part, "restart")) restart(with);
         else if (!strcmp(part, "move")) move_often(with);

@@ -1,0 +1,88 @@
+/* Do with requests and events what a test says, and print one line for each command. The words of
+   both are separated by tabs. It runs on Windows, too. */
+
+#include "../licraft.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#ifndef _WIN32
+#include <pthread.h>
+#endif
+
+#define SEATS 200
+
+static licraft_client *client;
+static licraft_seat *seats[SEATS];
+
+static void show(const licraft_report *report) {
+    printf("%d\t%d\t%d\t%.0f\t%.0f\t%.0f\t%d\t%d\t%s\t%s\n", report->event, report->code,
+           report->held, (double)report->tag, (double)report->left_ms, (double)report->ttl_ms,
+           report->place, report->license_days, report->server, report->text);
+}
+
+#ifndef _WIN32
+static pthread_t waiter;
+static licraft_report heard;
+
+/* Wait without end: for a seat, or with NULL for an event. */
+static void *wait_long(void *seat) {
+    heard.size = sizeof heard;
+    if (seat) licraft_held(seat, -1, &heard);
+    else licraft_next(client, -1, &heard);
+    return NULL;
+}
+#endif
+
+int main(void) {
+    char line[4000], text[1000];
+    client = licraft_new();
+    printf("%u %d\n", (unsigned)licraft_version(), (int)sizeof(licraft_report));
+    while (fflush(stdout), fgets(line, sizeof line, stdin)) {
+        const char *word[6] = {0}, *command = line;
+        licraft_report report = {0};
+        line[strcspn(line, "\r\n")] = 0;
+        for (int i = 1, at = 0; i < 6 && line[at += (int)strcspn(line + at, "\t")]; i++)
+            line[at++] = 0, word[i] = line + at;
+        int number = word[1] ? atoi(word[1]) : 0;
+        licraft_seat **seat = &seats[number >= 0 && number < SEATS ? number : 0];
+        report.size = sizeof report;
+        if (!strcmp(command, "set")) {
+            printf("%d\n", licraft_set(client, word[1], word[2]));
+        } else if (!strcmp(command, "request")) {
+            *seat = licraft_request(client, word[2], atoi(word[3]), word[5], atoi(word[4]),
+                                    (uint64_t)number);
+            printf("%d\n", *seat != NULL);
+        } else if (!strcmp(command, "held")) {
+            licraft_held(*seat, atoi(word[2]), &report), show(&report);
+        } else if (!strcmp(command, "short")) { /* as a program with an older, shorter report */
+            report.size = 16, report.tag = 77;
+            licraft_held(*seat, 0, &report), show(&report);
+        } else if (!strcmp(command, "next")) {
+            licraft_next(client, number, &report), show(&report);
+        } else if (!strcmp(command, "text")) {
+            int length = licraft_text(*seat, word[4], word[2], text, atoi(word[3]));
+            printf("%d\t%s\n", length, text);
+        } else if (!strcmp(command, "idle")) {
+            printf("%.0f\n", (double)licraft_idle(*seat, atoi(word[2])));
+        } else if (!strcmp(command, "checkin")) {
+            printf("%d\n", licraft_checkin(*seat));
+        } else if (!strcmp(command, "release")) {
+            licraft_release(*seat), puts("done");
+        } else if (!strcmp(command, "wake")) {
+            licraft_wake(client), puts("done");
+        } else if (!strcmp(command, "close")) {
+            licraft_close(client), puts("done");
+#ifndef _WIN32
+        } else if (!strcmp(command, "wait")) {
+            printf("%d\n", pthread_create(&waiter, NULL, wait_long, word[1] ? *seat : NULL));
+        } else if (!strcmp(command, "join")) {
+            pthread_join(waiter, NULL), show(&heard);
+#endif
+        } else {
+            puts("no such command");
+        }
+    }
+    licraft_close(client);
+    return 0;
+}

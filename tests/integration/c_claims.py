@@ -1,0 +1,141 @@
+"""Runs `clients/c/tests/claims.c`, which uses the C client's requests and events."""
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from c_programs import LOADED, MEMORY, SOURCES, STRICT, THREADS, build_once
+
+NOTHING, GRANTED, REFUSED, WARNING, RESUMED, ENDED, CLOSED, QUEUED = range(8)
+NO_SEATS, NOT_PROVED, INVALID, UNAVAILABLE, LOST, FAILED = 1, 5, 6, 7, 9, 10
+OFTEN = "-DPLACE_S=0.3"
+LONG_MS = 30_000
+
+
+class Report(NamedTuple):
+    event: int
+    code: int
+    held: int
+    tag: int
+    left_ms: int
+    ttl_ms: int
+    place: int
+    license_days: int
+    server: str
+    text: str
+
+
+class Claims:
+    """One program with one client."""
+
+    def __init__(self, command: list[str], environ: dict[str, str]):
+        self.process = subprocess.Popen(
+            command,
+            env=environ,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            encoding="utf-8",
+        )
+        assert self.process.stdout.readline() == "2 696\n"
+
+    def do(self, *words: object) -> str:
+        self.process.stdin.write("\t".join(str(word) for word in words if word is not None) + "\n")
+        self.process.stdin.flush()
+        return self.process.stdout.readline().rstrip("\n") or self.process.stderr.read()
+
+    def report(self, *words: object) -> Report:
+        said = self.do(*words)
+        assert "\t" in said, said
+        *numbers, server, text = said.split("\t")
+        return Report(*map(int, numbers), server, text)
+
+    def request(self, features="cad", seat=0, count=1, wait_ms=0, version=None):
+        assert self.do("request", seat, features, count, wait_ms, version) == "1"
+
+    def take(self, features="cad", seat=0, **more) -> Report:
+        """Request seats, and wait until that is decided."""
+        self.request(features, seat, **more)
+        return self.held(seat)
+
+    def held(self, seat=0, wait_ms=LONG_MS) -> Report:
+        return self.report("held", seat, wait_ms)
+
+    def next(self, wait_ms=LONG_MS) -> Report:
+        return self.report("next", wait_ms)
+
+    def until(self, event: int) -> list[int]:
+        """The next events, up to this one."""
+        events = [self.next().event]
+        while events[-1] not in (event, NOTHING):
+            events.append(self.next().event)
+        return events
+
+    def text(self, name: str, feature=None, seat=0) -> str | None:
+        length, text = self.do("text", seat, name, 1000, feature).split("\t")
+        return None if length == "-1" else text
+
+    def close(self):
+        """End it; fail if a sanitizer has found something."""
+        if not self.process.stdin.closed:
+            _, found = self.process.communicate(timeout=30)
+            assert (self.process.returncode, found) == (0, ""), found[-6000:]
+
+
+@pytest.fixture(scope="module", name="wine")
+def wine_fixture(tmp_path_factory) -> Iterator[tuple[list[str], dict[str, str]]]:
+    """The program for Windows with WinHTTP, and a Wine of its own."""
+    compiler = "x86_64-w64-mingw32-gcc"
+    if not all(map(shutil.which, (compiler, "wine", "wineserver"))):
+        pytest.skip("there is no MinGW or no Wine: gcc-mingw-w64-x86-64 wine wine64")
+    folder = tmp_path_factory.mktemp("wine")
+    program, place = str(folder / "claims.exe"), folder / "prefix"
+    sources = [str(SOURCES / "tests/claims.c"), str(SOURCES / "licraft.c")]
+    flags = [*STRICT, OFTEN, "-DLICRAFT_WINHTTP", "-lwinhttp", "-lcrypt32"]
+    subprocess.run([compiler, *sources, *flags, "-o", program], check=True)
+    known = {"WINEPREFIX": str(place), "WINEDEBUG": "-all", "LC_ALL": "C.UTF-8"}
+    known["WINEDLLOVERRIDES"] = "mscoree,mshtml="  # Else it offers to fetch these.
+    quiet = {"env": os.environ | known, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
+    place.mkdir()
+    subprocess.run(["wineserver", "-p60"], **quiet, check=True)
+    subprocess.run(["wine", "wineboot", "--init"], **quiet, check=True)
+    yield ["wine", program], known
+    subprocess.run(["wineserver", "--kill"], **quiet)  # It is that of this folder alone.
+    shutil.rmtree(place, ignore_errors=True)
+
+
+@pytest.fixture(
+    name="kind",
+    params=["memory", *(pytest.param(k, marks=pytest.mark.long) for k in ("threads", "windows"))],
+)
+def kind_fixture(request) -> str:
+    """How the program is built: with one of the sanitizers, or for Windows."""
+    return request.param
+
+
+@pytest.fixture(name="claims")
+def claims_fixture(kind, request, tmp_path_factory, tmp_path: Path) -> Iterator:
+    """Begin programs. Arguments in capitals are variables, and the others settings."""
+    if kind == "windows":
+        command, known = request.getfixturevalue("wine")
+    else:
+        flags = (*MEMORY, LOADED) if kind == "memory" else THREADS
+        built = build_once(tmp_path_factory.getbasetemp(), "tests/claims.c", *flags, OFTEN)
+        command, known = [str(built)], {}
+    begun: list[Claims] = []
+
+    def begin(urls: list[str], **given: str) -> Claims:
+        variables = {name: given.pop(name) for name in list(given) if name.isupper()}
+        usual = {"LICRAFT_SERVERS": "", "LICRAFT_OFFLINE": str(tmp_path / "offline")}
+        begun.append(program := Claims(command, os.environ | known | usual | variables))
+        for name, value in {"servers": ",".join(urls), **given}.items():
+            assert program.do("set", name, value.replace("\n", " ")) == "0"
+        return program
+
+    yield begin
+    for program in begun:
+        program.close()

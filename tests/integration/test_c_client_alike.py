@@ -1,0 +1,113 @@
+"""Parts of the C client that have to agree with something else: Python, libcurl, its own source."""
+
+import random
+import re
+import runpy
+import socket
+import subprocess
+import sys
+from itertools import product
+from types import SimpleNamespace
+
+import pytest
+from c_claims import FAILED, Claims
+from c_programs import LOADED, SAID, SOURCES, build
+from c_programs import reader_fixture as reader_fixture
+
+from licraft.clock import iso
+from licraft.core.product_version import covers
+from licraft.offline import machine, machine_time
+
+pytestmark = pytest.mark.timeout(120)
+
+
+def ask(reader, *words, lines=()) -> list[str]:
+    given = "".join(f"{line}\n" for line in lines)
+    return subprocess.run([reader, *words], input=given, **SAID, check=True).stdout.splitlines()
+
+
+def test_the_one_file_is_made_of_the_parts():
+    joined = runpy.run_path(str(SOURCES / "join.py"))["joined"]()
+    assert joined == (SOURCES / "licraft.c").read_text("utf-8"), "run python3 clients/c/join.py"
+
+
+def test_versions_are_compared_as_by_python(reader):
+    chance = random.Random(3)
+    words = "1 2 02 10 2026 a b R v ver release rc beta dev SP u p fix pro \u00e9 candidate pack"
+    parts = [*words.split(), "service", "Service  Pack", "release candidate"]
+
+    def made_up(most):
+        return "".join(
+            chance.choice(parts) + chance.choice(["", "", ".", " ", "-"])
+            for _ in range(chance.randint(0, most))
+        )
+
+    begins = [made_up(2) for _ in range(20_000)]
+    pairs = [(begin + made_up(2) or "1", begin + made_up(3)) for begin in begins]
+    said = ask(reader, "versions", "", lines=map("|".join, pairs))
+    assert [
+        pair for pair, c in zip(pairs, said, strict=True) if bool(covers(*pair)) != int(c)
+    ] == []
+    assert 0.2 < said.count("1") / len(said) < 0.8
+
+
+def test_clocks_are_believed_as_by_python(reader, monkeypatch):
+    """After restarts too, and with a wall clock that was set ahead or back."""
+    seen_s, boots, lines, expected = 1_835_395_100, ("a", "b", ""), [], []  # 29 February is near.
+    offsets = -1e8, -601, -599, 0, 50, 86_400, 3e8
+    for before, boot, steady_s, ahead_s, off_s in product(
+        boots, boots, (20, 1030), (0, 700), offsets
+    ):
+        monkeypatch.setattr(machine_time, "_boot", boot.__str__)
+        clock = SimpleNamespace(wall=float(seen_s + off_s).__float__, now=steady_s.__float__)
+        now = machine_time.Moment(seen_s, 1000, before, ahead_s).next(clock)
+        lines.append(f"{seen_s} 1000 {before}- {ahead_s} {seen_s + off_s} {steady_s} {boot}-")
+        expected.append(f"{now.seen_s:.0f} {now.ahead_s:.0f} {now.unsure:d} {iso(now.seen_s)}")
+    assert ask(reader, "moments", "", lines=lines) == expected
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+def test_a_machine_is_known_as_by_python(reader, tmp_path):
+    card = {"device": b"", "addr_assign_type": b"0\n"}
+    files = {
+        "etc": {"machine-id": b"0123\n"},
+        "proc/device-tree": {"serial-number": b"board\0"},
+        "sys/class/nvme/nvme0": {"serial": b"  S2 \n"},
+        "sys/class/nvme/nvme1": {"serial": b"  S2 \n"},
+        "sys/block/mmcblk0/device": {"cid": b"c1d\n"},
+        "sys/block/sda/device": {"vpd_pg80": b"\0\x80\0\x04S1"},
+        "sys/devices/usb1/sdb/device": {"vpd_pg80": b"stick"},
+        "sys/class/ieee80211/phy0": {"macaddress": b"02\n"},
+        "sys/class/net/eth0": card | {"address": b"01\n"},
+        "sys/class/net/eth1": card | {"address": b"03\n"},
+        "sys/class/net/made_up": card | {"address": b"04\n", "addr_assign_type": b"1\n"},
+        "sys/class/net/wlan0": card | {"address": b"05\n", "phy80211": b""},
+        "sys/class/net/bridge": {"address": b"06\n", "addr_assign_type": b"0\n"},
+    }
+    for folder, contents in files.items():
+        (tmp_path / folder).mkdir(parents=True)
+        for name, content in contents.items():
+            (tmp_path / folder / name).write_bytes(content)
+    (tmp_path / "sys/block/sdb").symlink_to(tmp_path / "sys/devices/usb1/sdb")
+    name = socket.gethostname().partition(".")[0].lower().encode()
+    expected = machine.hashed([("name", name), *machine.on_linux(tmp_path)])
+    assert len(expected) == 7
+    assert ask(reader, "traits", str(tmp_path)) == expected
+    assert ask(reader, "traits", "") == machine.traits()
+
+
+def test_the_numbers_of_libcurl_are_those_of_its_header(reader):
+    numbers = re.findall(r"(CURL\w+) = (\w+)", (SOURCES / "src/curl_loaded.c").read_text("utf-8"))
+    assert len(numbers) > 20
+    checks = "".join(f'_Static_assert({name} == {value}, "");\n' for name, value in numbers)
+    command = ["cc", "-fsyntax-only", "-x", "c", "-"]
+    assert subprocess.run(command, input=f"#include <curl/curl.h>\n{checks}", **SAID).stderr == ""
+
+
+def test_without_libcurl_a_request_says_so(tmp_path):
+    built = build(tmp_path, "tests/claims.c", LOADED, '-DLICRAFT_CURL_NAMES="libnone.so"')
+    program = Claims([str(built)], {"LICRAFT_SERVERS": "http://127.0.0.1:1", "HOME": str(tmp_path)})
+    refused = program.take()
+    program.close()
+    assert refused.code == FAILED
+    assert refused.text.startswith("libcurl is needed and was not found: install")

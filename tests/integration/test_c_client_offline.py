@@ -1,0 +1,221 @@
+"""The C client on a real pool: proofs of requests, and the offline seats that Python has saved."""
+
+import json
+import shutil
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from c_claims import ENDED, GRANTED, NOT_PROVED, RESUMED, WARNING
+from c_claims import claims_fixture as claims_fixture
+from client_fakes import FakePool, Reply, eventually
+from msgspec.structs import replace
+from test_pool_proof import install, request_of
+
+from licraft.client import Client, PoolUnavailable
+from licraft.errors import InvalidRequest
+from licraft.licensing.codes import make_code
+from licraft.licensing.keys import generate, public_text
+from licraft.offline.saved_seats import SavedSeats
+
+pytest_plugins = ["support.pool_fixtures"]
+pytestmark = pytest.mark.timeout(240)
+
+DAY_S = 86_400
+LAST_DAY = datetime.now(UTC).date() + timedelta(days=400)
+
+
+@pytest.fixture(name="kind", params=["memory", pytest.param("threads", marks=pytest.mark.long)])
+def kind_fixture(request):
+    return request.param
+
+
+@pytest.fixture(scope="module", name="pool")
+def pool_fixture(enduring):
+    """Its codes are bound to its key; two programs may share a seat of sim."""
+    name = enduring.leader()
+    bound = {"count": 100, "pool_key": request_of(enduring, name)["pool_key"]}
+    about = {"version": "2026", "expires": LAST_DAY, "options": {"edition": "pro"}}
+    cad = make_code(enduring.vendor, feature="cad", **about, **bound)
+    shared = {"share": "user,host", "share_limit": "2"}
+    sim = make_code(enduring.vendor, feature="sim", options=shared, **bound)
+    install(enduring, cad, sim, sequence=99, at=name)
+    return enduring
+
+
+@pytest.fixture(name="python")
+def python_fixture(pool, tmp_path, monkeypatch):
+    """A Python program on the same machine."""
+    monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "offline"))
+    with Client(list(pool.urls.values()), pool.client) as client:
+        yield client
+
+
+@pytest.fixture(name="near")
+def near_fixture(pool, claims):
+    """Begin a program that reaches the pool."""
+    return lambda **more: claims(list(pool.urls.values()), token=pool.client, **more)
+
+
+def change(id, later_s=0.0, moment=None, **ticket):
+    """Rewrite the file of a seat, as if time had passed."""
+    files = SavedSeats()
+    saved = files.read(id)
+    saved.asked_s -= later_s
+    saved.moment, saved.ticket = (
+        replace(saved.moment, **moment or {}),
+        replace(saved.ticket, **ticket),
+    )
+    files.save(saved)
+
+
+def test_several_features_are_proved_by_one_of_several_keys(pool, near):
+    others = public_text(generate().public)
+    assert near(vendor_key=others).take("cad,sim=2").code == NOT_PROVED
+    program = near(vendor_key=others)
+    program.do("set", "vendor_key", public_text(pool.vendor.public).replace("\n", " "))
+    granted = program.take("sim=2,cad")
+    assert granted.held
+    assert granted.server in pool.names
+    assert granted.license_days in (399, 400), "midnight may have passed"
+    about = [program.text(name, "cad") for name in ("version", "expires", "option.edition")]
+    assert about == ["2026", str(LAST_DAY), "pro"]
+    program.close()
+    eventually(lambda: pool.feature(pool.leader(), "sim")["in_use"] == 0)
+
+
+def test_an_offline_seat_is_used_without_servers_by_one_program_at_a_time(pool, python, claims):
+    taken = python.take_offline("cad", days=2)
+    program = claims([], vendor_key=public_text(pool.vendor.public))
+    granted = program.take(version="2025 SP1")
+    assert (granted.event, granted.held, granted.server) == (GRANTED, 1, "")
+    assert 2 * DAY_S - 240 < granted.left_ms / 1000 <= 2 * DAY_S
+    assert (program.text("id"), program.text("option.edition")) == (taken.id, "pro")
+    ends = [datetime.fromisoformat(time) for time in (program.text("until"), taken.until)]
+    assert abs((ends[0] - ends[1]).total_seconds()) <= 1
+    assert "other programs here use too many of its 1" in claims([]).take().text
+    with pytest.raises(InvalidRequest, match="a program here still uses it"):
+        python.return_offline("cad")
+    with Client([]) as alone:
+        with pytest.raises(PoolUnavailable, match="use too many"):
+            alone.checkout("cad")
+        program.do("checkin", 0)
+        with alone.checkout("cad"):
+            assert "use too many" in program.take().text
+    assert "it is for version 2026, not 2027" in program.take(version="2027").text
+    assert not program.take("cad,sim").held
+    assert program.take().held, "the request for both has kept nothing"
+
+
+def test_programs_share_an_offline_seat_as_the_license_says(python, claims, near):
+    python.take_offline("sim")
+    assert [claims([]).take("sim").held for _ in range(3)] == [1, 1, 0]
+    assert near().take("sim").server, "then the pool is asked"
+
+
+@pytest.mark.parametrize(
+    ("changed", "fault"),
+    [
+        ({"machine": ["000000", "111111"]}, "it was taken on another machine"),
+        ({"later_s": 2 * DAY_S}, "it ended on 20"),
+        ({"moment": {"boot": "another", "ahead_s": -DAY_S}}, "and was later before"),
+    ],
+)
+def test_a_seat_of_another_machine_or_time_is_not_used(python, claims, changed, fault):
+    change(python.take_offline("cad", days=2).id, **changed)
+    assert fault in claims([]).take().text
+
+
+def test_a_file_that_is_damaged_copied_or_given_back_is_not_used(python, claims, tmp_path):
+    file = tmp_path / "offline" / f"{python.take_offline('cad').id}.seat"
+    content, program = file.read_bytes(), claims([])
+    file.write_bytes(content.replace(b'"count":1', b'"count":9'))
+    assert "its file is damaged" in program.take().text
+    file.write_bytes(content)
+    python.return_offline("cad")
+    file.write_bytes(content)
+    assert "it was given back" in program.take().text
+    file.rename(file.with_stem("copy"))
+    assert "its file is a copy" in program.take().text
+
+
+def test_with_a_vendor_key_only_the_signed_ticket_counts(pool, python, claims):
+    id = python.take_offline("cad", days=1).id
+    change(id, count=5, until=2**32)
+    assert "does not prove" in claims([], vendor_key=public_text(generate().public)).take().text
+    program = claims([], vendor_key=public_text(pool.vendor.public))
+    assert "too many of its 1" in program.take(count=2).text
+    assert 0 < program.take().left_ms <= DAY_S * 1000
+
+
+def test_a_backup_does_not_bring_back_what_was_given_back(python, near, tmp_path):
+    here, backup = tmp_path / "offline", tmp_path / "backup"
+
+    def offline_after_a_restore():
+        shutil.rmtree(here)
+        shutil.copytree(backup, here)
+        program = near()
+        granted = program.take()
+        program.close()
+        assert granted.held
+        return not granted.server
+
+    id = python.take_offline("cad").id
+    shutil.copytree(here, backup)
+    assert offline_after_a_restore()
+    assert (SavedSeats().look(id).fault, SavedSeats().look(id).old) == ("", False)
+    python.return_offline("cad")
+    assert not offline_after_a_restore()
+    assert (here / f"{id}.returned").exists()
+
+
+def test_a_seat_in_use_is_renewed_when_the_pool_is_near(pool, python, near):
+    id, key = python.take_offline("cad", days=2).id, public_text(pool.vendor.public)
+    change(id, later_s=DAY_S)
+    program = near(vendor_key=key)
+    assert program.take().held
+    eventually(lambda: program.held().left_ms > 1.9 * DAY_S * 1000)
+    program.close()
+    with Client([], vendor_key=key) as alone, alone.checkout("cad") as seat:
+        assert seat.remaining > 1.9 * DAY_S, "Python reads the file that C has written"
+
+
+def test_a_renewal_counts_from_its_request(python, claims):
+    taken, slow = python.take_offline("cad", days=2), FakePool(1)
+    change(taken.id, later_s=DAY_S)
+    answer = Reply(200, {"ticket": taken.ticket}, after_s=0.8)
+    slow.members[0].always[f"/v1/offline/{taken.id}/renewal"] = answer
+    try:
+        program = claims(slow.urls)
+        assert program.take().held
+        eventually(lambda: program.held().left_ms > DAY_S * 1000)
+        assert program.held().left_ms < 2 * DAY_S * 1000 - 750
+    finally:
+        slow.close()
+
+
+def test_the_time_is_put_down_and_the_end_is_told(python, claims, tmp_path):
+    id = python.take_offline("cad", days=2).id
+    change(id, later_s=2 * DAY_S - 600)
+    file = tmp_path / "offline" / f"{id}.seat"
+    before = json.loads(file.read_text().splitlines()[0])["moment"]["seen_s"]
+    program = claims([])
+    assert program.take().text.startswith("the offline seat of cad ends on 20")
+    eventually(lambda: SavedSeats().read(id).moment.seen_s > before)
+    program.close()
+    program = claims([])
+    change(id, later_s=SavedSeats().look(id).saved.left_s - 3)
+    program.request()
+    assert program.until(ENDED) == [GRANTED, WARNING, ENDED]
+    assert "its time offline is over" in program.held().text
+    assert SavedSeats().look(id).saved.left_s < 0.1
+
+
+@pytest.mark.long
+def test_a_renewal_by_another_program_reaches_a_seat_in_use(python, claims):
+    id = python.take_offline("cad", days=2).id
+    change(id, later_s=2 * DAY_S - 20)
+    program = claims([])
+    program.request()
+    assert program.until(WARNING) == [GRANTED, WARNING]
+    python.renew_offline("cad")
+    assert program.next().event == RESUMED
