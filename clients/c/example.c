@@ -3,7 +3,6 @@
 #include "licraft.h"
 
 #include <stdio.h>
-#include <unistd.h>
 
 static const char vendor_key[] =
 #include "vendor_key.h"
@@ -11,21 +10,18 @@ static const char vendor_key[] =
 
 int main(void) {
     const char *parts[] = {"walls", "roof", "door"};
-    licraft_error why;
+    licraft_report report = {.size = sizeof report};
 
-    licraft_settings settings = {.vendor_key = vendor_key};
-    licraft_client *client = licraft_open(&settings, &why);
-    licraft_seat *seat = client ? licraft_checkout(client, "cad", 1, 10, NULL, &why) : NULL;
-    if (!seat) {
-        fprintf(stderr, "no license: %s\n", why.text);
-        licraft_close(client);
-        return 1;
+    licraft_client *client = licraft_new();
+    licraft_set(client, "vendor_key", vendor_key);
+    licraft_seat *seat = licraft_request(client, "cad", 1, NULL, 10000, 0);
+
+    for (int i = 0; i < 3 && licraft_held(seat, -1, NULL); i++) {
+        puts(parts[i]); /* your program works here */
+        while (licraft_next(client, 1000, &report) != LICRAFT_NOTHING)
+            if (report.event == LICRAFT_WARNING) fprintf(stderr, "save now: %s\n", report.text);
     }
-    for (int i = 0; i < 3 && licraft_valid(seat, &why); i++) {
-        puts(parts[i]);
-        sleep(1); /* your program works here */
-    }
-    if (!licraft_valid(seat, &why)) fprintf(stderr, "saved, and stopped: %s\n", why.text);
+    if (!licraft_held(seat, -1, &report)) fprintf(stderr, "no license: %s\n", report.text);
     licraft_close(client); /* gives the seat back */
-    return 0;
+    return !report.held;
 }
