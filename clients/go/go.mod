@@ -1,0 +1,3 @@
+module licraft
+
+go 1.19

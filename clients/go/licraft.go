@@ -1,0 +1,212 @@
+// SPDX-License-Identifier: Apache-2.0
+// SPDX-FileCopyrightText: The licraft maintainers
+
+// Package licraft holds seats of a licraft pool.
+package licraft
+
+/*
+#cgo linux,amd64 LDFLAGS: ${SRCDIR}/linux-x64.a -ldl
+#cgo linux,arm64 LDFLAGS: ${SRCDIR}/linux-arm64.a -ldl
+#cgo darwin,amd64 LDFLAGS: ${SRCDIR}/osx-x64.a
+#cgo darwin,arm64 LDFLAGS: ${SRCDIR}/osx-arm64.a
+#cgo windows,amd64 LDFLAGS: ${SRCDIR}/licraft.dll
+
+#include "licraft.h"
+#include <stdbool.h>
+
+// Handles are numbers, which Go's collector must not take for pointers: they cross as uintptr_t.
+#define H(handle) ((void *)(handle))
+static uintptr_t new_client(void) { return (uintptr_t)licraft_new(); }
+static void set(uintptr_t client, char *name, char *value) { licraft_set(H(client), name, value); }
+static uintptr_t request(uintptr_t client, char *features, int32_t count, char *version, int64_t wait_ms) {
+	return (uintptr_t)licraft_request(H(client), features, count, version, wait_ms, 0);
+}
+static licraft_report next(uintptr_t client, int64_t wait_ms) {
+	licraft_report news = {sizeof news};
+	return licraft_next(H(client), wait_ms, &news), news;
+}
+static licraft_report look(uintptr_t seat, int64_t wait_ms) {
+	licraft_report now = {sizeof now};
+	return licraft_held(H(seat), wait_ms, &now), now;
+}
+static int32_t text(uintptr_t seat, char *feature, char *name, char *into, int32_t size) {
+	return licraft_text(H(seat), feature, name, into, size);
+}
+static void idle(uintptr_t seat, bool idle) { licraft_idle(H(seat), idle); }
+static void finish(uintptr_t client, uintptr_t seat) { licraft_release(H(seat)), licraft_close(H(client)); }
+*/
+import "C"
+
+import (
+	"context"
+	"time"
+	"unsafe"
+)
+
+// TrustAnyServer stands in place of the vendor's key: no proofs, so `licraft demo` unlocks the program.
+const TrustAnyServer = "trust any server"
+
+// Code is a reason for programs.
+type Code int
+
+// The codes, in the order of licraft.h.
+const (
+	NoSeats Code = iota + 1
+	UnknownFeature
+	NotLicensed
+	NotAuthorized
+	NotProved
+	Invalid
+	Unavailable
+	Denied
+	Lost
+	Failed
+)
+
+// Error says why a seat was refused or has ended.
+type Error struct {
+	Code Code
+	Text string
+}
+
+func (e *Error) Error() string { return e.Text }
+
+// Options are the rest of a checkout's arguments.
+type Options struct {
+	Count     int                      // of each feature; 0 means 1
+	Wait      time.Duration            // for free seats, and for a server
+	Version   string                   // of the program
+	Settings  map[string]string        // servers, token, ca_file, grace, app, user, host, project, display
+	OnQueued  func(place int)          // called while Checkout waits
+	OnWarning func(left time.Duration) // the seat ends then, unless it is resumed; on another goroutine
+	OnResumed func()                   // the warning is over; after OnWarning has returned
+}
+
+// Seat is held until Close. All goroutines may use it.
+type Seat struct {
+	client, seat C.uintptr_t
+	ctx          context.Context
+	end          context.CancelFunc
+}
+
+// Checkout takes seats of a feature, or of several: "cad,sim=2". The key is the text of vendor.pub;
+// with may be nil. The end of ctx ends the wait, and has no effect on a seat that was returned.
+func Checkout(ctx context.Context, feature, key string, with *Options) (*Seat, error) {
+	o := Options{}
+	if with != nil {
+		o = *with
+	}
+	if o.Count == 0 {
+		o.Count = 1
+	}
+	s := &Seat{client: C.new_client()}
+	s.ctx, s.end = context.WithCancel(context.Background())
+	if key != TrustAnyServer {
+		C.set(s.client, text("vendor_key"), text(key))
+	}
+	for name, value := range o.Settings {
+		C.set(s.client, text(name), text(value))
+	}
+	s.seat = C.request(s.client, text(feature), C.int32_t(o.Count), optional(o.Version), C.int64_t(o.Wait.Milliseconds()))
+	if err := s.await(ctx, o); err != nil {
+		s.Close()
+		return nil, err
+	}
+	go s.listen(o)
+	return s, nil
+}
+
+func (s *Seat) await(ctx context.Context, o Options) error {
+	if s.seat == 0 {
+		return &Error{Failed, "no memory for a request"}
+	}
+	for ctx.Err() == nil {
+		switch news := C.next(s.client, 100); {
+		case news.code != 0:
+			return failure(news)
+		case news.event != C.LICRAFT_NOTHING && news.event != C.LICRAFT_QUEUED:
+			return nil
+		case news.place > 0 && o.OnQueued != nil:
+			o.OnQueued(int(news.place))
+		}
+	}
+	return ctx.Err()
+}
+
+func (s *Seat) listen(o Options) {
+	// Functions of the program run apart: one that is slow must not hold up the end of the context.
+	told := make(chan struct{})
+	close(told)
+	tell := func(call func()) {
+		before, done := told, make(chan struct{})
+		told = done
+		go func() { <-before; call(); close(done) }()
+	}
+	defer s.end()
+	for {
+		switch news := C.next(s.client, -1); {
+		case news.event == C.LICRAFT_ENDED || news.event == C.LICRAFT_CLOSED:
+			return
+		case news.event == C.LICRAFT_WARNING && o.OnWarning != nil:
+			tell(func() { o.OnWarning(time.Duration(news.left_ms) * time.Millisecond) })
+		case news.event == C.LICRAFT_RESUMED && o.OnResumed != nil:
+			tell(o.OnResumed)
+		}
+	}
+}
+
+// Context ends when the seat is lost for good, or closed. Ensure has the reason.
+func (s *Seat) Context() context.Context { return s.ctx }
+
+// Valid says whether work may go on. It waits only for a new seat, after the machine slept.
+func (s *Seat) Valid() bool { return C.look(s.seat, -1).held != 0 }
+
+// Ensure returns an *Error with the reason, unless the seat is valid.
+func (s *Seat) Ensure() error {
+	if now := C.look(s.seat, -1); now.held == 0 {
+		return failure(now)
+	}
+	return nil
+}
+
+// Remaining is for how long the seat stays valid if no server answers any more. It never waits.
+func (s *Seat) Remaining() time.Duration {
+	return time.Duration(C.look(s.seat, 0).left_ms) * time.Millisecond
+}
+
+// Server is the name of the server that has the seat.
+func (s *Seat) Server() string {
+	now := C.look(s.seat, 0)
+	return C.GoString(&now.server[0])
+}
+
+// Text is "id", "version", "expires", "options", "option.NAME" or "until"; "" if there is none.
+// The feature is one of several, or "".
+func (s *Seat) Text(name, feature string) string {
+	for into := make([]C.char, 256); ; into = make([]C.char, 2*len(into)) {
+		if int(C.text(s.seat, optional(feature), text(name), &into[0], C.int32_t(len(into)))) < len(into) {
+			return C.GoString(&into[0])
+		}
+	}
+}
+
+// Idle says that the seat is not used for now, or is again: a site may take it back.
+func (s *Seat) Idle(idle bool) { C.idle(s.seat, C.bool(idle)) }
+
+// Close gives the seats back, within 3 s or so. Its error is always nil.
+func (s *Seat) Close() error {
+	s.end()
+	C.finish(s.client, s.seat)
+	return nil
+}
+
+func failure(why C.licraft_report) error { return &Error{Code(why.code), C.GoString(&why.text[0])} }
+
+func text(s string) *C.char { return (*C.char)(unsafe.Pointer(&[]byte(s + "\x00")[0])) }
+
+func optional(s string) *C.char {
+	if s == "" {
+		return nil
+	}
+	return text(s)
+}

@@ -1,0 +1,19 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>licraft</groupId>
+  <artifactId>licraft</artifactId>
+  <version>0.0.0</version>
+  <description>Check out floating licenses of a licraft pool, and keep them while a program runs</description>
+  <licenses>
+    <license><name>Apache-2.0</name></license>
+    <license><name>ISC</name></license>
+  </licenses>
+  <dependencies>
+    <dependency>
+      <groupId>net.java.dev.jna</groupId>
+      <artifactId>jna</artifactId>
+      <version>5.13.0</version>
+    </dependency>
+  </dependencies>
+</project>

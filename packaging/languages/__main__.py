@@ -1,0 +1,44 @@
+"""Build the C client for all systems, and the packages that carry it: docs/languages.rst."""
+
+import argparse
+import shutil
+import sys
+import tempfile
+from importlib.util import find_spec
+from pathlib import Path
+
+import libraries
+import packages
+
+
+def main() -> None:
+    """Print the file of each package; a package whose tool is missing is named and left out."""
+    parser = argparse.ArgumentParser(prog="packaging/languages", description=__doc__)
+    systems, languages = [*libraries.SYSTEMS], [*packages.PACKAGES]
+    parser.add_argument("--systems", nargs="+", choices=systems, default=systems)
+    parser.add_argument("--languages", nargs="+", choices=languages, help="default: all at hand")
+    parser.add_argument("--jna", type=Path, default="/usr/share/java/jna.jar", help="JNA's jar")
+    parser.add_argument("--out", type=Path, default=libraries.ROOT / "build/packages")
+    asked = parser.parse_args()
+    if not find_spec("ziglang"):
+        raise libraries.Failed("the compiler is missing: pip install '.[packages]'")
+    jna = asked.jna.absolute()
+    lacks = {name: packages.lacking(name, jna) for name in asked.languages or languages}
+    for name in filter(lacks.get, lacks):
+        if asked.languages:
+            raise libraries.Failed(f"the package for {name} needs {lacks[name]}")
+        print(f"no package for {name}: it needs {lacks[name]}", file=sys.stderr)
+
+    asked.out.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="licraft-packages-") as temporary:
+        work = Path(temporary)
+        sodium = libraries.fetch_sodium(libraries.ROOT / "build/sodium", work)
+        built = [libraries.build(name, sodium, work) for name in dict.fromkeys(asked.systems)]
+        for name in (name for name in lacks if not lacks[name]):
+            print(shutil.copy(packages.build(name, built, sodium, jna, work), asked.out))
+
+
+try:
+    main()
+except libraries.Failed as failure:
+    sys.exit(str(failure))

@@ -1,0 +1,146 @@
+"""Make each language's package of its folder in clients/ and of the compiled libraries."""
+
+import re
+import shutil
+import tarfile
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from zipfile import ZIP_DEFLATED, ZipFile
+
+from libraries import ROOT, SYSTEMS, run
+
+_RELEASE = re.findall(r'__version__ = "(.*)"', (ROOT / "licraft/__init__.py").read_text())[0]
+VERSION = re.sub(r"(?<=\d)\.?(?=[a-z])", "-", _RELEASE, count=1)
+"""licraft's version as these tools write it: 0.2.0-dev0."""
+
+HEADER = ROOT / "clients/c/licraft.h"
+PART_TYPES = """<?xml version="1.0" encoding="utf-8"?>
+<Types xmlns="http://schemas.openxmlformats.org/package/2006/content-types">{}</Types>
+"""
+
+
+@dataclass(frozen=True)
+class Parts:
+    """A copy of a language's folder with the licenses; the libraries' folders; JNA's jar."""
+
+    folder: Path
+    libraries: list[Path]
+    jna: Path
+
+    def put(self, file: Path, name: str) -> None:
+        """Copy a file into the package."""
+        (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, self.folder / name)
+
+    def move(self, name: str, to: str) -> None:
+        """Move a file into a folder of the package."""
+        (self.folder / to).mkdir(parents=True, exist_ok=True)
+        shutil.move(self.folder / name, self.folder / to)
+
+    def zip(self, name: str) -> Path:
+        """All files as a zip archive."""
+        with ZipFile(self.folder.with_name(name), "w", ZIP_DEFLATED) as archive:
+            for file in sorted(filter(Path.is_file, self.folder.rglob("*"))):
+                archive.write(file, file.relative_to(self.folder))
+        return self.folder.with_name(name)
+
+    def tar(self, top: str) -> Path:
+        """All files as a tar archive that unpacks into the folder `top`."""
+        made = self.folder.with_name(f"{top}-{VERSION}.tar.gz")
+        with tarfile.open(made, "w:gz") as archive:
+            archive.add(self.folder, top)
+        return made
+
+
+def _shared(library: Path) -> Path:
+    return library / SYSTEMS[library.name].shared
+
+
+def _cpp(parts: Parts) -> Path:
+    parts.put(HEADER, "include/licraft.h")
+    parts.move("licraft.hpp", "include")
+    for library in parts.libraries:
+        shutil.copytree(library, parts.folder / "lib" / library.name)
+    return parts.tar("licraft-cpp")
+
+
+def _csharp(parts: Parts) -> Path:
+    """The class goes as source: so one package fits all versions of .NET."""
+    parts.move("Licraft.cs", "contentFiles/cs/any")
+    for file in map(_shared, parts.libraries):
+        parts.put(file, f"runtimes/{file.parent.name}/native/{file.name}")
+    ends = sorted({file.suffix[1:] for file in parts.folder.rglob("*.*")})
+    types = (f'<Default Extension="{end}" ContentType="application/octet"/>' for end in ends)
+    (parts.folder / "[Content_Types].xml").write_text(PART_TYPES.format("".join(types)))
+    return parts.zip(f"Licraft.{VERSION}.nupkg")
+
+
+def _node(parts: Parts) -> Path:
+    for file in map(_shared, parts.libraries):
+        parts.put(file, f"lib/{file.parent.name}/{file.name}")
+    run("npm", "pack", "--offline", at=parts.folder)
+    return parts.folder / f"licraft-{VERSION}.tgz"
+
+
+def _java(parts: Parts) -> Path:
+    run("javac", "--release", "8", "-cp", parts.jna, "licraft/Licraft.java", at=parts.folder)
+    for text in [file.name for file in parts.folder.iterdir() if file.is_file()]:
+        parts.move(text, "META-INF/maven/licraft/licraft" if text == "pom.xml" else "META-INF")
+    (parts.folder / "META-INF/MANIFEST.MF").write_text(
+        "Manifest-Version: 1.0\nAutomatic-Module-Name: licraft\n"
+    )
+    for file in map(_shared, parts.libraries):
+        parts.put(file, f"{SYSTEMS[file.parent.name].jna}/{file.name}")
+    return parts.zip(f"licraft-{VERSION}.jar")
+
+
+def _go(parts: Parts) -> Path:
+    """All is in one folder: `go mod vendor` leaves out folders without Go files."""
+    parts.put(HEADER, "licraft.h")
+    for library in parts.libraries:
+        if library.name.startswith("win"):
+            parts.put(_shared(library), "licraft.dll")
+        else:
+            parts.put(library / "liblicraft.a", f"{library.name}.a")
+    return parts.tar("licraft-go")
+
+
+def _rust(parts: Parts) -> Path:
+    for library in parts.libraries:
+        unused = shutil.ignore_patterns("*.so", "*.dylib")
+        shutil.copytree(library, parts.folder / "lib" / library.name, ignore=unused)
+    run("cargo", "package", "--offline", "--no-verify", "--target-dir=../target", at=parts.folder)
+    return parts.folder.parent / f"target/package/licraft-{VERSION}.crate"
+
+
+PACKAGES: dict[str, tuple[Callable[[Parts], Path], str]] = {
+    "cpp": (_cpp, ""),
+    "csharp": (_csharp, ""),
+    "go": (_go, ""),
+    "java": (_java, "javac"),
+    "node": (_node, "npm"),
+    "rust": (_rust, "cargo"),
+}
+"""By their folders in clients/: the function that makes each, and the tool that it needs."""
+
+
+def lacking(language: str, jna: Path) -> str:
+    """The tool or file that this machine lacks for a package; empty if it has all."""
+    _, tool = PACKAGES[language]
+    if tool and not shutil.which(tool):
+        return tool
+    return f"{jna} (--jna)" if language == "java" and not jna.exists() else ""
+
+
+def build(language: str, libraries: list[Path], sodium: Path, jna: Path, work: Path) -> Path:
+    """Make a package in `work`."""
+    parts = Parts(work / language, libraries, jna)
+    shutil.copytree(ROOT / "clients" / language, parts.folder)
+    for name in ("Licraft.nuspec", "package.json", "pom.xml", "Cargo.toml"):
+        if (described := parts.folder / name).exists():
+            described.write_text(described.read_text().replace("0.0.0", VERSION, 1))
+    parts.put(ROOT / "LICENSE", "LICENSE.txt")
+    parts.put(sodium / "LICENSE", "LICENSE-libsodium.txt")
+    make, _ = PACKAGES[language]
+    return make(parts)
