@@ -98,6 +98,19 @@ wheels:
 	@rm -r build/python
 	@echo "pip install --no-index --find-links $(WHEELS) licraft"
 
+# The C client for five systems, in a package for each language: docs/languages.rst.
+.PHONY: packages conformance conformance-tools
+
+packages: .venv/packages.stamp
+	@$(BIN)/python packaging/languages $(ARGS)
+
+# Each package in a new project, and programs in all languages that this machine has against one pool.
+conformance: .venv/dev.stamp .venv/packages.stamp
+	@$(BIN)/python -m pytest -s -m long tests/conformance $(ARGS)
+
+conformance-tools: .venv/packages.stamp
+	@tests/conformance/install
+
 clean:
 	rm -rf .venv build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
@@ -123,3 +136,8 @@ clean:
 	@echo "installing licraft and its development tools into .venv" >&2
 	@$(INSTALL) -e '.[dev]'
 	@touch $@ .venv/run.stamp
+
+.venv/packages.stamp: setup.cfg pyproject.toml | .venv/bin/python
+	@echo "installing licraft and Zig's compiler into .venv" >&2
+	@$(INSTALL) -e '.[packages]'
+	@touch $@

@@ -1,0 +1,54 @@
+"""Hold two seats and work, until the file STOP is there: holder.py FEATURE KEY WAIT_S STOP.
+
+Each language has this program, with the same lines of output. KEY is `any` for no proofs. A feature
+that is called `dialog...` has a warning that is never closed. Status 2: refused; 3: lost.
+"""
+
+import json
+import os
+import sys
+import threading
+
+from licraft.client import Client, ClientError
+
+feature, key, wait_s, stop = sys.argv[1:]
+lost = threading.Event()
+
+
+def say(*words):
+    os.write(1, (" ".join(map(str, words)) + "\n").encode())
+
+
+def warn(seat, left_s):
+    say("warning", int(left_s * 1000))
+    if feature.startswith("dialog"):
+        threading.Event().wait()
+
+
+def end(seat):
+    say("lost", "lost", seat.lost_reason)
+    lost.set()
+
+
+with Client(vendor_key=None if key == "any" else key, app="Zeichnung \u00e4\u20ac") as client:
+    try:
+        seat = client.checkout(
+            feature,
+            count=2,
+            wait=float(wait_s),
+            version="1.5",
+            on_waiting=lambda place, usual_s: say("queued", place),
+            on_suspended=warn,
+            on_resumed=lambda seat: say("resumed"),
+            on_lost=end,
+        )
+    except ClientError as why:
+        say("refused", why.code, why)
+        sys.exit(2)
+    say("granted", seat.id, json.dumps(dict(seat.options)))
+    seat.used()
+    while not os.path.exists(stop):
+        if seat.valid:
+            say("working", seat.server, int(seat.remaining * 1000))
+        if lost.wait(0.1):
+            os._exit(3)  # Closing the client would wait for the dialog.

@@ -1,0 +1,26 @@
+// holder.py in Node.js.
+
+import { existsSync } from 'node:fs';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { checkout, TRUST_ANY_SERVER } from 'licraft';
+
+const [feature, key, wait, stop] = process.argv.slice(2);
+const seat = await checkout(feature, key === 'any' ? TRUST_ANY_SERVER : key, {
+  count: 2, wait: wait * 1000, version: '1.5', app: 'Zeichnung \u00e4\u20ac',
+  onQueued: (place) => console.log(`queued ${place}`),
+}).catch((why) => {
+  console.log(`refused ${why.code} ${why.message}`);
+  process.exit(2);
+});
+seat.on('warning', (left) => console.log(`warning ${left}`));
+seat.on('resumed', () => console.log('resumed'));
+seat.on('lost', (why) => {
+  console.log(`lost ${why.code} ${why.message}`);
+  process.exit(3);
+});
+console.log(`granted ${seat.text('id')} ${seat.text('options')}`);
+seat.idle(false);
+for (let valid = true; !existsSync(stop); await sleep(100)) {
+  if (valid &&= seat.valid) console.log(`working ${seat.server} ${seat.remaining}`);
+}
+await seat.close();

@@ -1,0 +1,38 @@
+// holder.py in Rust.
+
+use licraft::{Event, Options};
+use std::{path::Path, process::exit, time::Duration};
+
+fn main() {
+    let arguments: Vec<String> = std::env::args().collect();
+    let key = if arguments[2] == "any" { licraft::TRUST_ANY_SERVER } else { &arguments[2] };
+    let with = Options {
+        count: 2,
+        wait: Duration::from_secs(arguments[3].parse().unwrap()),
+        version: Some("1.5"),
+        settings: &[("app", "Zeichnung \u{e4}\u{20ac}")],
+        on_queued: &|place| println!("queued {place}"),
+    };
+    let seat = with.checkout(&arguments[1], key).unwrap_or_else(|why| {
+        println!("refused {:?} {why}", why.code);
+        exit(2)
+    });
+    println!("granted {} {}", seat.text("id", None).unwrap(), seat.text("options", None).unwrap());
+    seat.idle(false);
+    let mut valid = true;
+    while !Path::new(&arguments[4]).exists() {
+        valid = valid && seat.valid();
+        if valid {
+            println!("working {} {}", seat.server(), seat.remaining().as_millis());
+        }
+        match seat.next(Duration::from_millis(100)) {
+            Some(Event::Warning(left)) => println!("warning {}", left.as_millis()),
+            Some(Event::Resumed) => println!("resumed"),
+            Some(Event::Lost(why)) => {
+                println!("lost {:?} {why}", why.code);
+                exit(3)
+            }
+            None => (),
+        }
+    }
+}

@@ -1,0 +1,249 @@
+"""The behavior that programs in all languages share. Each scenario runs all of them at a time."""
+
+import json
+import os
+import signal
+import subprocess
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import count
+from pathlib import Path
+
+from support.processes import ServerPool, stranger, wait_for
+
+from conformance.projects import key_line
+from licraft.licensing.codes import make_code, read_code
+from licraft.licensing.keys import VendorPrivateKey, public_text
+from licraft.licensing.license_file import write_license_file
+
+PATIENCE_S = 60
+FEATURES = {"cad": 2, "many": 30, "dialog": 30, "unbound": 30}
+"""Each program has its own of each, with so many seats. A holder takes two."""
+OPTIONS = {"edition": "Gr\u00f6\u00dfe <&> \U0001f3e0", "long": "x" * 250}
+CODES = {"1": "noseats", "5": "notproved", "6": "invalid", "9": "lost"}
+"""The numbers of licraft.h; some languages have names."""
+
+
+def key_of(vendor: VendorPrivateKey) -> str:
+    line = key_line(public_text(vendor.public))
+    return f"-----BEGIN PUBLIC KEY-----\n{line}\n-----END PUBLIC KEY-----"
+
+
+class Holder:
+    """A process of holders/, and its output."""
+
+    def __init__(self, name, command, at, environ, arguments, output: Path):
+        self.name, self._output, self._stop = name, output, output.with_suffix(".stop")
+        with output.open("ab") as file:
+            self.process = subprocess.Popen(
+                ["bash", "-c", f'exec {command} "$@"', name, *arguments, self._stop],
+                cwd=at,
+                env=environ,
+                stdin=subprocess.DEVNULL,
+                stdout=file,
+                stderr=file,
+            )
+
+    def __repr__(self):
+        lines = self._lines()
+        told = [line[:300] for line in lines[:-1] if not line.startswith("working")]
+        return "\n".join([f"{self.name}, status {self.process.poll()}:", *told[-20:], *lines[-1:]])
+
+    def _lines(self) -> list[str]:
+        return self._output.read_text("utf-8", "replace").split("\n")[:-1]
+
+    def said(self, word: str) -> list[list[str]]:
+        """The second word, and the rest, of each line that begins with `word`."""
+        lines = (line.split(" ", 2) for line in self._lines())
+        return [line[1:] for line in lines if line[0] == word]
+
+    @property
+    def id(self) -> str:
+        return self.said("granted")[0][0]
+
+    @property
+    def server(self) -> str:
+        return self.said("working")[-1][0]
+
+    @property
+    def steps(self) -> int:
+        return len(self.said("working"))
+
+    def stop(self):
+        self._stop.touch()
+
+
+def each(holders: Iterable[Holder], condition: Callable[[Holder], object], what: str):
+    """Wait until a condition holds for all; one that has ended without it fails at once."""
+
+    def holds(holder):
+        ended = holder.process.poll() is not None
+        return condition(holder) or (ended and "ended")
+
+    for holder in holders:
+        with suppress(AssertionError):
+            wait_for(lambda holder=holder: holds(holder), PATIENCE_S, what)
+        assert condition(holder), f"not so: {what}\n{holder!r}"
+
+
+def work_on(holders: list[Holder]):
+    """Wait until all have done two further steps: one of them has begun after this call."""
+    before = {holder: holder.steps for holder in holders}
+    each(holders, lambda h: h.steps > before[h] + 1, "works")
+
+
+def end_with(holders: list[Holder], word: str, code: str):
+    """Wait until all have said this once, with a text for people, and have ended."""
+    status = {"refused": 2, "lost": 3}[word]
+    each(holders, lambda h: h.process.poll() == status, f"is {word}")
+    for holder in holders:
+        ((said, text),) = holder.said(word)
+        assert CODES.get(said, said.lower().replace("_", "")) == code, holder
+        assert text.strip(), holder
+        assert word == "lost" or not holder.steps, holder
+
+
+class Stage:
+    """A pool with features for these programs: by their names, a command and its folder."""
+
+    def __init__(self, pool: ServerPool, programs: dict[str, tuple[str, Path]], environ):
+        self.pool, self._programs = pool, programs
+        self._environ = environ | {
+            "LICRAFT_SERVERS": ",".join(pool.urls.values()),
+            "LICRAFT_TOKEN": pool.client,
+        }
+        self._holders: list[Holder] = []
+        self._numbers = count()
+        pool_key = json.loads(pool.licraft("pool", "request", "--json").stdout)["pool_key"]
+        codes = [
+            make_code(
+                pool.vendor,
+                feature=f"{feature}-{name}",
+                count=seats,
+                version="2.0",
+                options=OPTIONS,
+                pool_key=None if feature == "unbound" else pool_key,
+            )
+            for feature, seats in FEATURES.items()
+            for name in programs
+        ]
+        text = write_license_file(None, 1, [read_code(c, [pool.vendor.public]) for c in codes])
+        assert pool.ask(pool.names[0], "PUT", "/v1/license", content=text.encode()).status == 200
+        pool.wait_everywhere(lambda at: pool.get(at, "/v1/license")["sequence"], 20, "licensed")
+
+    def start(self, feature="cad", *, key=None, wait_s=4 * PATIENCE_S, but="") -> list[Holder]:
+        """Start each program, except the one called `but`."""
+        key = key_of(self.pool.vendor) if key is None else key
+        started = [
+            Holder(
+                name,
+                command,
+                at,
+                self._environ,
+                [f"{feature}-{name}", key, str(wait_s)],
+                self.pool.directory / f"{next(self._numbers)}-{name}.out",
+            )
+            for name, (command, at) in self._programs.items()
+            if name != but
+        ]
+        self._holders += started
+        return started
+
+    def hold(self, feature="cad", **arguments) -> list[Holder]:
+        holders = self.start(feature, **arguments)
+        work_on(holders)
+        return holders
+
+    def held(self) -> dict[str, dict]:
+        """The pool's checkouts, by their ids."""
+        at = next(filter(self.pool.running, self.pool.names))
+        return {line["id"]: line for line in self.pool.holders(at)}
+
+    def finish(self, holders: list[Holder]):
+        """Have them end; their seats are free then, and not only after the ttl."""
+        for holder in holders:
+            holder.stop()
+        each(holders, lambda h: h.process.poll() == 0 and not h.said("lost"), "ends well")
+        theirs = {holder.id for holder in holders}
+        wait_for(lambda: not theirs & set(self.held()), self.pool.ttl_s / 2, "given back")
+
+    def close(self):
+        for holder in self._holders:
+            holder.process.kill()
+            holder.process.wait()
+
+
+def proved(stage: Stage):
+    """A seat is proved, with its options. Another vendor's key, none, or an unbound code fail."""
+    holders, trusting = stage.hold("many"), stage.hold("unbound", key="any")
+    held = stage.held()
+    for holder in holders:
+        assert json.loads(holder.said("granted")[0][1]) == OPTIONS, holder
+        assert held[holder.id]["count"] == 2, holder
+        assert held[holder.id]["client"]["app"] == "Zeichnung \u00e4\u20ac", holder
+    stage.finish(holders + trusting)
+    deceived = stage.start("many", key=key_of(stranger()), wait_s=0)
+    end_with(deceived + stage.start("unbound", wait_s=0), "refused", "notproved")
+    end_with(stage.start(key="", but="python"), "refused", "invalid")
+
+
+def refused_queued_and_revoked(stage: Stage):
+    """Without free seats a program is refused, or waits: here for seats that are revoked."""
+    first = stage.hold()
+    refused, waiting = stage.start(wait_s=0), stage.start()
+    end_with(refused, "refused", "noseats")
+    each(waiting, lambda h: h.said("queued") == [["1"]] and not h.steps, "is the next")
+    for holder in first:
+        path = f"/v1/authorizations/{holder.id}"
+        assert stage.pool.ask(holder.server, "DELETE", path).status == 204
+    end_with(first, "lost", "lost")
+    work_on(waiting)
+    stage.finish(waiting)
+
+
+def asleep(stage: Stage):
+    """After a sleep for longer than the ttl a program has a new seat, or does no further work."""
+    lucky, unlucky = stage.hold("many"), stage.hold()
+    for holder in lucky + unlucky:
+        os.kill(holder.process.pid, signal.SIGSTOP)
+    successors = stage.hold()
+    each(lucky, lambda h: h.id not in stage.held(), "its seat has expired")
+    before = {holder: holder.steps for holder in unlucky}
+    for holder in lucky + unlucky:
+        os.kill(holder.process.pid, signal.SIGCONT)
+    end_with(unlucky, "lost", "lost")
+    for holder in unlucky:
+        assert holder.steps <= before[holder] + 1, holder  # It may have slept within a step.
+    work_on(lucky)
+    each(lucky, lambda h: h.said("resumed"), "is told of its new seat")
+    features = {line["feature"] for line in stage.held().values()}
+    assert {f"many-{holder.name}" for holder in lucky} <= features
+    stage.finish(lucky + successors)
+
+
+def granting_server_killed(stage: Stage):
+    """Programs work for ten ttl, and the server of each is killed meanwhile."""
+    pool, holders = stage.pool, stage.hold()
+    end = time.monotonic() + 10 * pool.ttl_s
+    for server in {holder.server for holder in holders}:
+        pool.kill(server)
+        each(holders, lambda h, server=server: h.server not in (server, ""), "has moved")
+        pool.start(server)
+        pool.wait_ready()
+    while time.monotonic() < end:
+        work_on(holders)
+    assert len(stage.held()) == len(holders)
+    stage.finish(holders)
+
+
+def all_servers_killed(stage: Stage):
+    """Programs are warned in time, work for no longer than the ttl, and end by themselves."""
+    pool, holders = stage.pool, stage.hold("dialog")
+    pool.kill(*pool.names)
+    time.sleep(pool.ttl_s)
+    before = {holder: holder.steps for holder in holders}
+    end_with(holders, "lost", "lost")
+    for holder in holders:
+        assert holder.steps <= before[holder] + 1, holder
+        assert any(0 < int(left) < pool.ttl_s * 1000 for (left,) in holder.said("warning")), holder

@@ -1,0 +1,134 @@
+"""Each language's package installs, its README works, and all programs hold seats alike."""
+
+import re
+import shutil
+import sys
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from support.processes import stranger
+
+from conformance import scenarios
+from conformance.projects import (
+    HOLDERS,
+    LANGUAGES,
+    PYTHON,
+    ROOT,
+    Readme,
+    build_holder,
+    environment,
+    key_line,
+    lacking,
+    new_project,
+    shell,
+)
+
+pytest_plugins = ["support.pool_fixtures"]
+
+AT_HAND = [name for name in LANGUAGES if not lacking(name)]
+PACKAGES = sorted({language.folder for language in LANGUAGES.values()})
+QUICK = scenarios.proved, scenarios.refused_queued_and_revoked, scenarios.asleep
+long = pytest.mark.long
+
+
+def need(name):
+    if lacking(name):
+        pytest.skip(f"{name} is not tried without {lacking(name)}: make conformance-tools")
+
+
+def play(make_pool, programs, environ, *plays):
+    with closing(scenarios.Stage(make_pool(), programs, environ)) as stage:
+        for scenario in (*plays, scenarios.all_servers_killed):
+            scenario(stage)
+            print(f"\n{scenario.__name__}: {', '.join(programs)}", end="")
+
+
+def test_cpp_from_source_and_python_hold_seats_alike(make_pool, tmp_path):
+    if not all(map(shutil.which, ("c++", "curl-config"))):
+        pytest.skip("needs g++, libcurl4-openssl-dev and libssl-dev")
+    environ, clients = environment(tmp_path), ROOT / "clients"
+    build = f"""cc -c -DLICRAFT_OPENSSL '{clients}/c/licraft.c'
+        c++ -std=c++11 -I'{clients}/c' -I'{clients}/cpp' '{HOLDERS}/main.cpp' licraft.o \
+            -lcurl -lcrypto -pthread -o holder"""
+    shell(build, tmp_path, environ)
+    programs = {"python": (PYTHON, tmp_path), "cpp": ("./holder", tmp_path)}
+    play(make_pool, programs, environ, *QUICK)
+
+
+@pytest.mark.parametrize("folder", PACKAGES)
+def test_the_page_has_the_lines_of_a_readme(folder):
+    """So the lines on the page are tried, too."""
+    page = (ROOT / "docs/languages.rst").read_text("utf-8")
+    shown = re.findall(rf"(?s)``clients/{folder}``.*?code-block:: \w+\n\n(.*?)\n\n", page)[0]
+    program = [line.strip() for line in Readme.of(folder).program.splitlines()]
+    assert [line for line in shown.splitlines() if line.strip() not in program] == []
+
+
+@pytest.fixture(scope="module", name="place")
+def place_fixture(tmp_path_factory):
+    """A folder with `packages` for the languages at hand, and the environment for their tools."""
+    place = tmp_path_factory.mktemp("languages")
+    environ = environment(place)
+    windows = any(name.endswith("windows") for name in AT_HAND)
+    if AT_HAND:
+        folders = " ".join({LANGUAGES[name].folder for name in AT_HAND})
+        build = f"'{sys.executable}' '{ROOT}/packaging/languages' --out packages"
+        build += f" --languages {folders} --systems linux-x64 {'win-x64' * windows}"
+        shell(build, place, environ)
+    if windows:
+        # Without the overrides Wine would offer to fetch its own .NET and browser.
+        begin = "mkdir wine; wineserver -p30; WINEDLLOVERRIDES=mscoree,mshtml= wineboot --init"
+        shell(f"({begin}; winecfg -v win10) >wine.log 2>&1", place, environ)
+    yield place, environ
+    if windows:
+        shell("wineserver --kill || true", place, environ)
+        shutil.rmtree(place / "wine", ignore_errors=True)
+
+
+@long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("name", PACKAGES)
+def test_a_readme_leads_from_the_package_to_a_proved_seat(name, place, licraft_pool):
+    need(name)
+    folder, environ = place
+    readme = new_project(name, folder / f"first-{name}", environ)
+    where = folder / f"first-{name}", environ, licraft_pool.urls[0]
+    key = key_line(Path(licraft_pool.vendor_key).read_text())
+    assert readme.try_out(*where, key).split() == ["walls", "roof", "door"]
+    with pytest.raises(AssertionError, match="no seat that"):
+        readme.try_out(*where, key_line(scenarios.key_of(stranger())))
+
+
+@long
+@pytest.mark.timeout(900)
+def test_the_libraries_need_no_new_glibc_and_have_no_foreign_names(place):
+    need("cpp")
+    folder, environ = place
+    shell("tar xzf packages/licraft-cpp-*", folder, environ)
+    assert "ISC License" in (folder / "licraft-cpp/LICENSE-libsodium.txt").read_text()
+    libraries = folder / "licraft-cpp/lib"
+    minors = re.findall(rb"GLIBC_2\.(\d+)", (libraries / "linux-x64/liblicraft.so").read_bytes())
+    assert max(map(int, minors)) <= 17
+    header = (ROOT / "clients/c/licraft.h").read_text()
+    declared = set(re.findall(r"(?m)^LICRAFT_API .*?(licraft_\w+)\(", header))
+    names = "nm --defined-only --format=just-symbols"
+    assert set(shell(f"{names} -D linux-x64/*.so", libraries, environ).split()) == declared
+    linked = shell(f"{names} -g linux-x64/*.a", libraries, environ).split()
+    assert declared <= set(linked)
+    assert [name for name in linked if not name.startswith("licraft_")] == []
+
+
+@long
+@pytest.mark.timeout(1800)
+def test_all_languages_hold_seats_alike(place, make_pool):
+    folder, environ = place
+    programs = {"python": (PYTHON, folder)}
+    for name in AT_HAND:
+        build_holder(name, folder / name, environ)
+        programs[name] = LANGUAGES[name].run, folder / name
+    play(make_pool, programs, environ, *QUICK, scenarios.granting_server_killed)
+    if untried := [f"{name} ({lacking(name)})" for name in LANGUAGES if name not in AT_HAND]:
+        pytest.skip(
+            f"{', '.join(programs)} passed; make conformance-tools for {', '.join(untried)}"
+        )
