@@ -7,7 +7,7 @@ HERE = Path(__file__).parent
 
 
 def joined(name: str = "all.c") -> str:
-    """The text of a part, with those that it includes in their places."""
+    """The text of a part, with the included parts in their places."""
     text = (HERE / "src" / name).read_text("utf-8")
     return re.sub(r'#include "(\w+\.c)"\n', lambda part: f"\n{joined(part[1])}", text)
 

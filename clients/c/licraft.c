@@ -3193,7 +3193,7 @@ static int obtain(struct line *line, struct wish *wish) {
         meaning = ask_around(line, wish, patience_s, round < 2);
         /* Ask more patiently: far servers, and busy ones, need longer. */
         double left_s = wish->began + wish->wait_s - clock_s();
-        patience_s = most(4 * HANG_S, least(2 * patience_s, left_s / 2));
+        patience_s = within(4 * HANG_S, least(2 * patience_s, left_s / 2), WATCH_S);
         if (meaning != ELSEWHERE || (!round && wish->silent)) continue;
         if (given_up(line) || wish->unproved || pause > left_s) break;
         lock();
@@ -3574,11 +3574,9 @@ static char *copy_value(const char *value) {
 static void first_moment(struct moment *moment) {
     struct text boot = {0};
     memset(moment, 0, sizeof *moment);
-#if defined __linux__
     if (read_file("/proc/sys/kernel/random/boot_id", &boot))
         snprintf(moment->boot, sizeof moment->boot, "%.*s", (int)strcspn(boot.data, "\n"),
                  boot.data);
-#endif
     free(boot.data);
     moment->seen_s = wall_s(), moment->steady_s = uptime_s();
 }
@@ -4894,7 +4892,9 @@ int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name
     lock();
     struct seat *seat = seat_of(find_claim((uintptr_t)handle), feature);
     const char *text = seat && name ? text_of(seat, name, &made) : NULL;
-    int32_t length = text ? (int32_t)strlen(text) : -1, fits = length < size ? length : size - 1;
+    int32_t length = text ? (int32_t)strlen(text) : -1, fits = length < size ? length
+                                                               : size > 0    ? size - 1
+                                                                             : 0;
     while (fits > 0 && (text[fits] & 0xc0) == 0x80) fits--; /* whole characters */
     if (into && size > 0) snprintf(into, (size_t)size, "%.*s", (int)fits, text ? text : "");
     unlock();

@@ -398,3 +398,21 @@ def test_no_seat_is_lost_or_too_many_while_servers_are_killed(make_pool, tmp_pat
     assert (program.returncode, found) == (0, ""), found[-6000:]
     assert re.fullmatch(r"\d{2,} taken, 12 at most, 0 lost, 0 failed\n", said), said
     eventually(lambda: pool.feature(pool.leader())["in_use"] == 0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
+def test_no_seat_is_too_many_while_requests_end_at_any_moment(make_pool, tmp_path, sanitizers):
+    """Twelve threads share five seats, and their program sleeps for longer than seats last."""
+    pool = make_pool({"cad": 5, "sim": 5}, ttl_s=4.0)
+    hurry = build(tmp_path, "tests/hurry.c", *sanitizers)
+    known = {"LICRAFT_SERVERS": ",".join(pool.urls.values()), "LICRAFT_TOKEN": pool.client}
+    heard = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "text": True}
+    program = subprocess.Popen([str(hurry), "20"], env=os.environ | known, **heard)
+    for sent, seconds in (signal.SIGCONT, 6), (signal.SIGSTOP, pool.ttl_s + 1), (signal.SIGCONT, 0):
+        program.send_signal(sent)
+        time.sleep(seconds)  # It works for a while; then the time of its seats runs out.
+    said, found = program.communicate()
+    assert (program.returncode, found) == (0, ""), found[-6000:]
+    assert re.fullmatch(r"\d{2,} granted, 5 at most\n", said), said
+    eventually(lambda: pool.feature(pool.leader())["in_use"] == 0, 30)

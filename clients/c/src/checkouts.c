@@ -259,7 +259,7 @@ static int obtain(struct line *line, struct wish *wish) {
         meaning = ask_around(line, wish, patience_s, round < 2);
         /* Ask more patiently: far servers, and busy ones, need longer. */
         double left_s = wish->began + wish->wait_s - clock_s();
-        patience_s = most(4 * HANG_S, least(2 * patience_s, left_s / 2));
+        patience_s = within(4 * HANG_S, least(2 * patience_s, left_s / 2), WATCH_S);
         if (meaning != ELSEWHERE || (!round && wish->silent)) continue;
         if (given_up(line) || wish->unproved || pause > left_s) break;
         lock();

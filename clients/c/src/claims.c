@@ -185,7 +185,9 @@ int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name
     lock();
     struct seat *seat = seat_of(find_claim((uintptr_t)handle), feature);
     const char *text = seat && name ? text_of(seat, name, &made) : NULL;
-    int32_t length = text ? (int32_t)strlen(text) : -1, fits = length < size ? length : size - 1;
+    int32_t length = text ? (int32_t)strlen(text) : -1, fits = length < size ? length
+                                                               : size > 0    ? size - 1
+                                                                             : 0;
     while (fits > 0 && (text[fits] & 0xc0) == 0x80) fits--; /* whole characters */
     if (into && size > 0) snprintf(into, (size_t)size, "%.*s", (int)fits, text ? text : "");
     unlock();

@@ -38,11 +38,9 @@ static char *copy_value(const char *value) {
 static void first_moment(struct moment *moment) {
     struct text boot = {0};
     memset(moment, 0, sizeof *moment);
-#if defined __linux__
     if (read_file("/proc/sys/kernel/random/boot_id", &boot))
         snprintf(moment->boot, sizeof moment->boot, "%.*s", (int)strcspn(boot.data, "\n"),
                  boot.data);
-#endif
     free(boot.data);
     moment->seen_s = wall_s(), moment->steady_s = uptime_s();
 }
