@@ -1321,6 +1321,7 @@ struct request {
    WinHTTP's own threads only note that a step of a call has ended. The thread of the line begins
    the next step. */
 
+#include <stddef.h>
 #include <wincrypt.h>
 #include <winhttp.h>
 #ifdef _MSC_VER
@@ -1387,15 +1388,14 @@ static int wires_trust(struct client *client) {
 static int is_trusted(HINTERNET handle, const char *authorities) {
     CERT_CHAIN_ENGINE_CONFIG only = {0};
     CERT_CHAIN_PARA wanted = {0};
-    CERT_CHAIN_POLICY_PARA policy = {0};
-    CERT_CHAIN_POLICY_STATUS verdict = {0};
     HCERTCHAINENGINE engine = NULL;
     const CERT_CONTEXT *shown = NULL;
     const CERT_CHAIN_CONTEXT *chain = NULL;
     char for_servers[] = szOID_PKIX_KP_SERVER_AUTH, *usage = for_servers;
     DWORD size = sizeof shown;
-    only.cbSize = sizeof only, wanted.cbSize = sizeof wanted;
-    policy.cbSize = sizeof policy, verdict.cbSize = sizeof verdict;
+    /* Its size in Windows 7: a system refuses a greater one than it knows. */
+    only.cbSize = offsetof(CERT_CHAIN_ENGINE_CONFIG, hExclusiveTrustedPeople) + sizeof(HCERTSTORE);
+    wanted.cbSize = sizeof wanted;
     wanted.RequestedUsage.Usage.cUsageIdentifier = 1;
     wanted.RequestedUsage.Usage.rgpszUsageIdentifier = &usage;
     int good =
@@ -1404,8 +1404,7 @@ static int is_trusted(HINTERNET handle, const char *authorities) {
         CertCreateCertificateChainEngine(&only, &engine) &&
         CertGetCertificateChain(engine, shown, NULL, shown->hCertStore, &wanted,
                                 CERT_CHAIN_CACHE_ONLY_URL_RETRIEVAL, NULL, &chain) &&
-        CertVerifyCertificateChainPolicy(CERT_CHAIN_POLICY_BASE, chain, &policy, &verdict) &&
-        !verdict.dwError;
+        chain->TrustStatus.dwErrorStatus == CERT_TRUST_NO_ERROR;
     if (chain) CertFreeCertificateChain(chain);
     if (engine) CertFreeCertificateChainEngine(engine);
     if (shown) CertFreeCertificateContext(shown);

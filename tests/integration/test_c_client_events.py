@@ -355,11 +355,14 @@ def test_https_is_spoken_only_with_servers_of_the_authority(claims, kind, tmp_pa
     try:
         for urls, file in (named, None), (named, others), (pool.urls, ours):
             trust = {"ca_file": str(file)} if file else {}
-            assert claims(urls, token="secret", **trust).take().code == UNAVAILABLE
+            wary = claims(urls, token="secret", **trust)
+            eventually(lambda wary=wary: not wary.take().text.endswith("does not answer)"), 60)
+            assert wary.held().code == UNAVAILABLE
         # Wine, unlike Windows, sends a request that was cancelled.
         assert kind == "windows" or pool.members[0].requests == []
         trusting = claims(named, token="secret", ca_file=str(ours))
-        assert trusting.take(wait_ms=10_000).held
+        trusting.request(wait_ms=90_000)  # Wine's first handshake is slow.
+        assert trusting.held(wait_ms=-1).held
         trusting.close()
     finally:
         pool.close()
