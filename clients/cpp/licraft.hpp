@@ -48,7 +48,7 @@ class seat {
             licraft_set(client_.get(), each.first.c_str(), each.second.c_str());
         const char *version = with.version.empty() ? nullptr : with.version.c_str();
         seat_.reset(licraft_request(client_.get(), feature.c_str(), with.count, version,
-                                    with.wait.count(), 0));
+                                    with.wait.count() < 0 ? 0 : with.wait.count(), 0));
         if (!seat_) throw std::bad_alloc();
         licraft_report news;
         while ((news = next(milliseconds(-1))).event == LICRAFT_QUEUED)
@@ -86,7 +86,7 @@ class seat {
     // Say that the program does not use the seat for now, or does again: a site may take it back.
     void idle(bool idle) { licraft_idle(seat_.get(), idle); }
 
-    // The next event: LICRAFT_WARNING, _RESUMED, _ENDED; _CLOSED after close(); _NOTHING after `wait`.
+    // The next event: LICRAFT_WARNING, _RESUMED or _ENDED; _NOTHING after `wait`; _CLOSED.
     licraft_report next(milliseconds wait = milliseconds(0)) {
         licraft_report news = empty();
         licraft_next(client_.get(), wait.count(), &news);

@@ -37,7 +37,8 @@ public static class Licraft
             if (key != TrustAnyServer) licraft_set(client, Utf8("vendor_key"), Utf8(key ?? ""));
             foreach (var each in settings ?? new Dictionary<string, string>())
                 licraft_set(client, Utf8(each.Key), Utf8(each.Value));
-            seat = licraft_request(client, Utf8(feature), count, Utf8(version), (long)wait.TotalMilliseconds, 0);
+            long waitMs = wait == Timeout.InfiniteTimeSpan ? -1 : Math.Max(0, (long)wait.TotalMilliseconds);
+            seat = licraft_request(client, Utf8(feature), count, Utf8(version), waitMs, 0);
             if (seat == IntPtr.Zero) throw new OutOfMemoryException();
             var news = new Report();
             using (cancel.Register(() => licraft_wake(client)))

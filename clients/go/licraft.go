@@ -73,7 +73,7 @@ func (e *Error) Error() string { return e.Text }
 
 // Options are the rest of a checkout's arguments.
 type Options struct {
-	Count     int                      // of each feature; 0 means 1
+	Count     int32                    // of each feature; 0 means 1
 	Wait      time.Duration            // for free seats, and for a server
 	Version   string                   // of the program
 	Settings  map[string]string        // servers, token, ca_file, grace, app, user, host, project, display
@@ -98,6 +98,9 @@ func Checkout(ctx context.Context, feature, key string, with *Options) (*Seat, e
 	}
 	if o.Count == 0 {
 		o.Count = 1
+	}
+	if o.Wait < 0 {
+		o.Wait = 0
 	}
 	s := &Seat{client: C.new_client()}
 	s.ctx, s.end = context.WithCancel(context.Background())

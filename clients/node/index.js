@@ -50,6 +50,9 @@ async function finish(client, seat) {
   clients.delete(client);
 }
 
+// koffi would take a number for the address of a text.
+const text = (value) => value?.toString() ?? null;
+
 function ask(call, handle, wait = 0) {
   const answer = { size: koffi.sizeof(Report) };
   call(handle, wait, answer);
@@ -91,9 +94,9 @@ class Seat extends EventEmitter {
     if (!now.held) throw new LicraftError(now);
   }
 
-  text(name, feature = null) {
+  text(name, feature) {
     for (let into = Buffer.alloc(256); ; into = Buffer.alloc(2 * into.length)) {
-      const length = c.text(this.#seat, feature, name, into, into.length);
+      const length = c.text(this.#seat, text(feature), text(name), into, into.length);
       if (length < into.length) return length < 0 ? undefined : into.toString('utf8', 0, length);
     }
   }
@@ -108,14 +111,16 @@ class Seat extends EventEmitter {
   [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() { return this.close(); }
 }
 
-async function checkout(feature, key, { count = 1, wait = 0, version = null, onQueued, signal, ...settings } = {}) {
+async function checkout(feature, key, { count = 1, wait = 0, version, onQueued, signal, ...settings } = {}) {
   const client = c.new();
   clients.add(client);
   let seat = null;
   try {
     if (key !== TRUST_ANY_SERVER) c.set(client, 'vendor_key', String(key));
-    for (const [name, value] of Object.entries(settings)) c.set(client, name, value?.toString() ?? null);
-    seat = c.request(client, feature, count, version, wait === Infinity ? -1 : Math.ceil(wait), 0);
+    for (const [name, value] of Object.entries(settings)) c.set(client, name, text(value));
+    const whole = (count | 0) === count ? count : 0; // The library refuses 0.
+    const waitMs = wait >= Number.MAX_SAFE_INTEGER ? -1 : Math.max(Math.ceil(wait) || 0, 0);
+    seat = c.request(client, text(feature), whole, text(version), waitMs, 0);
     if (!seat) throw new LicraftError({ code: CODES.indexOf('failed'), text: 'no memory for a request' });
     for (let pause = 1; ; pause = Math.min(2 * pause, 100)) {
       await sleep(pause, null, { signal });

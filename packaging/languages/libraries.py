@@ -6,6 +6,7 @@ import subprocess
 import sys
 from dataclasses import dataclass
 from hashlib import sha256
+from importlib.resources import files
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
@@ -105,6 +106,16 @@ def build(name: str, sodium: Path, work: Path) -> Path:
     for made in (system.shared, "licraft.lib" if windows else "liblicraft.a"):
         shutil.copy(objects / made, folder)
     return folder
+
+
+def foreign_licenses(sodium: Path) -> str:
+    """The licenses of the code of others that is linked into the libraries."""
+    texts = {
+        "libsodium": sodium / "LICENSE",
+        "Zig's runtime": files("ziglang") / "LICENSE",
+        "MinGW-w64's runtime, on Windows": files("ziglang") / "lib/libc/mingw/COPYING",
+    }
+    return "\n".join(f"==== {name}\n\n{file.read_text('utf-8')}" for name, file in texts.items())
 
 
 def _private_header(sources: list[Path]) -> str:

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from zipfile import ZIP_DEFLATED, ZipFile
 
-from libraries import ROOT, SYSTEMS, run
+from libraries import ROOT, SYSTEMS, foreign_licenses, run
 
 _RELEASE = re.findall(r'__version__ = "(.*)"', (ROOT / "licraft/__init__.py").read_text())[0]
 VERSION = re.sub(r"(?<=\d)\.?(?=[a-z])", "-", _RELEASE, count=1)
@@ -141,6 +141,6 @@ def build(language: str, libraries: list[Path], sodium: Path, jna: Path, work: P
         if (described := parts.folder / name).exists():
             described.write_text(described.read_text().replace("0.0.0", VERSION, 1))
     parts.put(ROOT / "LICENSE", "LICENSE.txt")
-    parts.put(sodium / "LICENSE", "LICENSE-libsodium.txt")
+    (parts.folder / "LICENSE-others.txt").write_text(foreign_licenses(sodium), "utf-8")
     make, _ = PACKAGES[language]
     return make(parts)

@@ -28,7 +28,8 @@ pytest_plugins = ["support.pool_fixtures"]
 
 AT_HAND = [name for name in LANGUAGES if not lacking(name)]
 PACKAGES = sorted({language.folder for language in LANGUAGES.values()})
-QUICK = scenarios.proved, scenarios.refused_queued_and_revoked, scenarios.asleep
+QUICK = scenarios.proved, scenarios.refused_queued_and_revoked
+SLOW = scenarios.asleep, scenarios.granting_server_killed
 long = pytest.mark.long
 
 
@@ -44,6 +45,7 @@ def play(make_pool, programs, environ, *plays):
             print(f"\n{scenario.__name__}: {', '.join(programs)}", end="")
 
 
+@pytest.mark.timeout(600)
 def test_cpp_from_source_and_python_hold_seats_alike(make_pool, tmp_path):
     if not all(map(shutil.which, ("c++", "curl-config"))):
         pytest.skip("needs g++, libcurl4-openssl-dev and libssl-dev")
@@ -106,7 +108,7 @@ def test_the_libraries_need_no_new_glibc_and_have_no_foreign_names(place):
     need("cpp")
     folder, environ = place
     shell("tar xzf packages/licraft-cpp-*", folder, environ)
-    assert "ISC License" in (folder / "licraft-cpp/LICENSE-libsodium.txt").read_text()
+    assert "ISC License" in (folder / "licraft-cpp/LICENSE-others.txt").read_text()
     libraries = folder / "licraft-cpp/lib"
     minors = re.findall(rb"GLIBC_2\.(\d+)", (libraries / "linux-x64/liblicraft.so").read_bytes())
     assert max(map(int, minors)) <= 17
@@ -127,7 +129,7 @@ def test_all_languages_hold_seats_alike(place, make_pool):
     for name in AT_HAND:
         build_holder(name, folder / name, environ)
         programs[name] = LANGUAGES[name].run, folder / name
-    play(make_pool, programs, environ, *QUICK, scenarios.granting_server_killed)
+    play(make_pool, programs, environ, *QUICK, *SLOW)
     if untried := [f"{name} ({lacking(name)})" for name in LANGUAGES if name not in AT_HAND]:
         pytest.skip(
             f"{', '.join(programs)} passed; make conformance-tools for {', '.join(untried)}"

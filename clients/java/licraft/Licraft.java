@@ -65,7 +65,7 @@ public final class Licraft {
         public Options count(int count) { this.count = count; return this; }
 
         /** For free seats, and for a server. */
-        public Options waitFor(Duration wait) { this.wait = wait; return this; }
+        public Options waitFor(Duration wait) { this.wait = wait.isNegative() ? Duration.ZERO : wait; return this; }
 
         /** Of the program. */
         public Options version(String version) { this.version = version; return this; }

@@ -6,7 +6,8 @@ import { checkout, TRUST_ANY_SERVER } from 'licraft';
 
 const [feature, key, wait, stop] = process.argv.slice(2);
 const seat = await checkout(feature, key === 'any' ? TRUST_ANY_SERVER : key, {
-  count: 2, wait: wait * 1000, version: '1.5', app: 'Zeichnung \u00e4\u20ac',
+  count: 2, wait: wait * 1000, app: 'Zeichnung \u00e4\u20ac',
+  version: 1.5, // A number where a text belongs must do no harm.
   onQueued: (place) => console.log(`queued ${place}`),
 }).catch((why) => {
   console.log(`refused ${why.code} ${why.message}`);
