@@ -1,0 +1,154 @@
+/* ---- Windows: clock, lock, thread, names ---- */
+
+#ifndef WIN32_LEAN_AND_MEAN
+#define WIN32_LEAN_AND_MEAN /* else it brings sockets that libcurl's header does not want */
+#endif
+#include <process.h>
+#include <windows.h>
+#ifdef _MSC_VER
+#pragma comment(lib, "advapi32")
+#endif
+
+typedef DWORD thread_id;
+typedef CONDITION_VARIABLE signal_to;
+
+struct thread {
+    HANDLE handle;
+    void (*work)(void *);
+    void *with;
+    int runs;
+};
+
+struct hush {
+    int unused;
+};
+
+static SRWLOCK mutex = SRWLOCK_INIT;
+
+static double clock_s(void) {
+    return (double)GetTickCount64() / 1000;
+}
+
+static void lock(void) {
+    AcquireSRWLockExclusive(&mutex);
+}
+
+static void unlock(void) {
+    ReleaseSRWLockExclusive(&mutex);
+}
+
+static int signal_open(signal_to *change) {
+    InitializeConditionVariable(change);
+    return 1;
+}
+
+static void await(signal_to *change, double seconds) {
+    SleepConditionVariableSRW(change, &mutex, (DWORD)(seconds * 1000) + 1, 0);
+}
+
+static void tell(signal_to *change) {
+    WakeAllConditionVariable(change);
+}
+
+static void signal_close(signal_to *change) {
+    (void)change;
+}
+
+static unsigned __stdcall run_thread(void *it) {
+    struct thread *thread = it;
+    thread->work(thread->with);
+    return 0;
+}
+
+static int start_thread(struct thread *thread, void (*work)(void *), void *with,
+                        int calls_program) {
+    (void)calls_program;
+    thread->work = work, thread->with = with;
+    thread->handle = (HANDLE)_beginthreadex(NULL, 0, run_thread, thread, 0, NULL);
+    return thread->runs = thread->handle != NULL;
+}
+
+static void end_thread(struct thread *thread) {
+    if (!thread->handle) return;
+    if (!thread->runs) WaitForSingleObject(thread->handle, INFINITE);
+    CloseHandle(thread->handle);
+}
+
+static thread_id this_thread(void) {
+    return GetCurrentThreadId();
+}
+
+static int same_thread(thread_id one, thread_id other) {
+    return one == other;
+}
+
+static long this_process(void) {
+    return (long)GetCurrentProcessId();
+}
+
+static void hush_begin(struct hush *hush) {
+    (void)hush;
+}
+
+static void hush_end(struct hush *hush) {
+    (void)hush;
+}
+
+static int random_bytes(unsigned char *into, size_t size) {
+    for (size_t i = 0; i < size; i++) {
+        unsigned value;
+        if (rand_s(&value)) return 0;
+        into[i] = (unsigned char)value;
+    }
+    return 1;
+}
+
+#if !defined LICRAFT_WINHTTP
+static void nap(void) {
+    Sleep(2);
+}
+
+static BOOL CALLBACK run_once(INIT_ONCE *once, void *work, void **unused) {
+    (void)once, (void)unused;
+    (*(void (**)(void))work)();
+    return TRUE;
+}
+
+/* Do the one piece of work that a process needs once. */
+static void once(void (*work)(void)) {
+    static INIT_ONCE done = INIT_ONCE_STATIC_INIT;
+    InitOnceExecuteOnce(&done, run_once, &work, NULL);
+}
+#endif
+
+/* A text as Windows wants it, in PATH_SIZE characters; an empty one if it does not fit. */
+static wchar_t *wide(const char *text, wchar_t *into) {
+    if (!MultiByteToWideChar(CP_UTF8, 0, text, -1, into, PATH_SIZE)) *into = 0;
+    return into;
+}
+
+static void add_wide(struct text *text, const wchar_t *more) {
+    char bytes[3 * PATH_SIZE];
+    add(text,
+        WideCharToMultiByte(CP_UTF8, 0, more, -1, bytes, sizeof bytes, NULL, NULL) ? bytes : "");
+}
+
+/* Add a variable of the environment; 0 if it is empty. */
+static int add_variable(struct text *text, const char *name) {
+    wchar_t named[PATH_SIZE], value[PATH_SIZE];
+    DWORD length = GetEnvironmentVariableW(wide(name, named), value, PATH_SIZE);
+    if (!length || length >= PATH_SIZE) return 0;
+    return add_wide(text, value), 1;
+}
+
+static void add_account(struct text *text) {
+    wchar_t name[257];
+    DWORD size = sizeof name / sizeof *name;
+    add_wide(text, GetUserNameW(name, &size) ? name : L"");
+}
+
+static void add_host(struct text *text) {
+    wchar_t name[257];
+    DWORD size = sizeof name / sizeof *name;
+    add_wide(text, GetComputerNameExW(ComputerNamePhysicalDnsHostname, name, &size) ? name : L"");
+}
