@@ -417,3 +417,25 @@ async def test_who_slept_while_the_license_had_expired_goes_on_with_the_next():
         assert (await beat(pool, "gamma", token)).code == "not_licensed"
         await pool.install({"cad": 6})
         assert (await beat(pool, "gamma", token)).status == "converted"
+
+
+@pytest.mark.parametrize("returns", [False, True])
+async def test_a_seat_outlives_a_server_that_dies_again_while_it_recovers(returns):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 6})
+        token = await take(pool, "gamma", 2)
+        for reboot in (True, False):
+            pool.crash("gamma")
+            gamma = pool.start("gamma", reboot=reboot)
+            await pool.until(gamma.lease.acts)
+            (asked,) = await pool.heartbeat("gamma", token)
+            if returns and not reboot:
+                assert (asked.status, asked.code) == ("lost", "removed")
+                return
+            assert asked.status == "confirm"
+            (back,) = await pool.heartbeat("gamma", token, confirm={asked.id: asked.down_index})
+            assert back.status == "renewed"
+            await pool.advance(TOLD_S)
+            if returns:
+                await pool.checkin("gamma", token)
+            await pool.advance(2 * TOLD_S)

@@ -23,7 +23,14 @@ SHORT_S = 120.0
 SWEEP = range(50)
 FRESH_S = 60.0
 
-FOUND = ((801308, ""), (4010327, "unruly"), (4010585, "unruly"), (45, "emptying"), (720094, ""))
+FOUND = (
+    (801308, ""),
+    (4010327, "unruly"),
+    (4010585, "unruly"),
+    (45, "emptying"),
+    (720094, ""),
+    (3090, ""),
+)
 """Seeds that broke something once, with their scenarios: they are mended, and stay so."""
 
 ANSWERS = (

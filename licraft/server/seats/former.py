@@ -65,6 +65,8 @@ class _Noted(msgspec.Struct, tag="=", array_like=True, gc=False):
 
     id: str
     at_s: float
+    on_record: bool = False
+    """Whether it has come back: it counts as over only as long as the record is known."""
 
 
 class _AllOver(msgspec.Struct, tag="-", array_like=True):
@@ -99,6 +101,8 @@ class Former:
         self._noted: dict[str, float] = {}
         """The latest notes, by id, as `_Noted` has them; `_earlier` has those from before."""
         self._earlier: dict[str, float] = {}
+        self._on_record: set[str] = set()
+        """The ids of the notes that say so."""
         self._since_s = clock.wall()
         self._starts: dict[str, int] = {}
         """The first start of each server of which all is known; 1 if it is not named."""
@@ -160,8 +164,9 @@ class Former:
 
         No other one gets a note: this server may lose its record, and must not take it as over.
         """
-        if self._at_s(id, shown_id(client[0]) or _NAMELESS) > 0:
-            self.over(id, client)
+        whose = shown_id(client[0]) or _NAMELESS
+        if self._at_s(id, whose) > 0:
+            self._note(f"{id} {whose}", -self._clock.wall(), on_record=True)
 
     def lost(self, id: str) -> None:
         """Note that a checkout may come back: its holder did not end it."""
@@ -174,14 +179,22 @@ class Former:
         self._unwritten.append(_AllOver(ids, at_s))
         self._turn_over_if_due()
 
-    def _note(self, id: str, at_s: float) -> None:
+    def _note(self, id: str, at_s: float, *, on_record: bool = False) -> None:
         """Note when a checkout ended, unless it has ended or begun anew since."""
         known_s = self._at_s(id)
-        if (abs(at_s), at_s < 0) <= (abs(known_s), known_s < 0):
+        if (abs(at_s), at_s < 0) < (abs(known_s), known_s < 0):
             return  # The events of two servers come in any order.
-        self._noted[id] = at_s
-        self._unwritten.append(_Noted(id, at_s))
-        self._turn_over_if_due()
+        if at_s != known_s or id in self._on_record:
+            self._unwritten.append(self._keep(_Noted(id, at_s, on_record)))
+            self._turn_over_if_due()
+
+    def _keep(self, note: _Noted) -> _Noted:
+        self._noted[note.id] = note.at_s
+        if note.on_record:
+            self._on_record.add(note.id)
+        else:
+            self._on_record.discard(note.id)
+        return note
 
     def _turn_over_if_due(self) -> None:
         """Begin new notes if these are many or old, and forget those of before."""
@@ -191,6 +204,7 @@ class Former:
         if self._earlier and self._clock.wall() - self._since_s < _DAY_S:
             self._miss(self._replicated.state.servers)  # They may be asked for still.
         self._earlier, self._noted = self._noted, {}
+        self._on_record &= self._earlier.keys()
         self._since_s = self._clock.wall()
         self._unwritten.append(_Known(dict(self._starts), self._since_s))
         if self._writes:
@@ -230,6 +244,8 @@ class Former:
         else:
             knows = knows_record and self._loaded
         if not knows:
+            for id in sorted(self._on_record):  # They were lost again, with the record.
+                self._unwritten.append(self._keep(_Noted(id, abs(self._at_s(id)))))
             self._starts = dict.fromkeys(state.past_names, _NEVER)
             self._starts |= {name: running + 1 for name, running in starts.items()}
             self._starts[self._server] = start
@@ -285,7 +301,7 @@ class Former:
                 whole += len(block)
                 for line in _decode_lines(block):
                     if isinstance(line, _Noted):
-                        self._noted[line.id] = line.at_s
+                        self._keep(line)
                     elif isinstance(line, _AllOver):
                         self._noted.update(dict.fromkeys(line.ids, -line.at_s))
                     else:
