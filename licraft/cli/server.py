@@ -89,6 +89,8 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path) -> None:
         look = f"{program()} servers --server {pool.urls[0]}"
         if token.exists():
             look += f" --token-file {path(directory, token.name)}"
+        if pool.ca:
+            look += f" --ca {path(pool.ca.parent, pool.ca.name)}"
         print_steps(_steps(directory, planned, look, [server.name for server in present]))
 
 

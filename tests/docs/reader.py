@@ -24,8 +24,8 @@ from docs.network import Network, network
 from docs.page import Command, CtrlC, File, Program, Step
 from docs.started import adopting, bury_adopted, end_marked, mark_of, start
 
-PATIENCE_S = 90.0
-"""How long a command may take."""
+PATIENCE_S = 180.0
+"""How long a command may take: one may restart all servers, on a machine that is busy."""
 READY_S = 20.0
 """How long servers may take to be ready, and the pool to show what a page says."""
 SETUP_S = 240.0

@@ -203,6 +203,7 @@ def test_a_reload_keeps_the_certificate_if_the_new_one_would_be_refused(make_poo
     assert trouble(pool) == []
 
 
+@pytest.mark.long
 def test_a_server_that_is_added_speaks_https_and_gets_the_next_token(old_pool):
     pool = started(old_pool(400, servers=1))
     api, peer = free_ports(2)
@@ -316,14 +317,9 @@ def test_servers_are_restarted_one_by_one_and_the_leader_last(make_pool):
 
 def test_restarts_end_at_the_first_server_that_does_not_serve_again(make_pool):
     pool = make_pool({"cad": 30}, ttl_s=20.0)
-    wait_for(lambda: pool.leader() != "gamma", 30, "gamma is the first to be restarted")
-    first = "gamma"
     for name in pool.names:
-        change(pool, name, "level: info", "level: debug")
-    (pool.directory / f"data/{first}/journal").unlink()
-    (pool.directory / f"data/{first}/journal").mkdir()
+        change(pool, name, "pool: acme", "pool: acne")
     with holding(pool):
-        assert f"{first} does not serve: it has ended" in run(pool, "deploy", status=3)
-        assert "not running: restart the others by" in run(pool, "deploy", status=3)
-    others = [name for name in pool.names if name != first]
-    assert [text(pool, f"{name}.log").count("serves on") for name in others] == [1, 1]
+        assert "gamma does not serve: it has ended" in run(pool, "deploy", status=3)
+        assert "gamma not running: restart the others by" in run(pool, "deploy", status=3)
+    assert [text(pool, f"{name}.log").count("has stopped") for name in pool.names] == [0, 0, 1]

@@ -227,6 +227,20 @@ def test_servers_end_well_when_the_process_that_runs_them_is_killed(machines):
     assert all(f"{name} has stopped" in said(pool, "alpha") for name in urls)
 
 
+@pytest.mark.long
+def test_all_servers_of_a_machine_get_a_token_and_tell_its_users(machines):
+    pool = machines({"alpha": 2})
+    wait_for(lambda: "alpha.2" in pool.licraft("servers").stdout, 30, "alpha.2 is added")
+    wait_for(lambda: pool.state_of("alpha.2", "alpha") == "up", 30, "alpha.2 is up")
+    assert pool.licraft("token", "new", "client").returncode == 0
+    second = f"http://127.0.0.1:{pool.planned['alpha'].api_port + 2}"
+    with Client(second, pool.client) as program:
+        program.pool()
+    users = json.loads(pool.licraft("token", "users", "--json").stdout)
+    assert ([user["server"] for user in users["users"]], users["doubts"]) == (["alpha.2"], [])
+    assert "restart it" in pool.licraft("deploy", "--restart").stderr
+
+
 def test_systemd_hears_of_it_when_all_servers_serve(machines, tmp_path, monkeypatch):
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))

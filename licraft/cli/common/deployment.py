@@ -36,7 +36,7 @@ from licraft.texts import read_pem, read_text
 _SERVING = ("serving", "recovering", "draining")
 _START_S = 120.0
 _RELOAD_S = 20.0
-_ASK_S = 0.1
+_ASK_S = 0.25
 _LOOK_S = 2.0
 _CERTIFICATES = ("peer_tls.ca", "peer_tls.cert", "api.tls.cert")
 
@@ -204,7 +204,9 @@ class Deployment:
                     break
                 if state is State.RUNNING and not reason:
                     return
-                reason = reason or f"it is {state.value}"
+                if not reason:  # The further servers of its machine may take a while.
+                    reason = f"it is {state.value}"
+                    time.sleep(_LOOK_S / 2)
             time.sleep(_ASK_S)
         for line in machine.last_words().splitlines():
             say(f"{machine.server.name}: {line}")

@@ -181,7 +181,8 @@ class Shell:
             self._password = click.prompt(asked, hide_input=True, err=True)
             done = self._run(script)
         if done.returncode:
-            said = "; ".join(done.stderr.strip().splitlines()[-3:]) or f"status {done.returncode}"
+            lines = [line for line in done.stderr.splitlines() if line.strip()]
+            said = "; ".join(lines[-3:]) or f"status {done.returncode}"
             hint = "; `licraft deploy --ssh LOGIN` names another login"
             wrong = self.login and (done.returncode == 255 or "sudo:" in said)
             raise MachineFault(f"{self.login or 'this machine'}: {said}{hint if wrong else ''}")
