@@ -19,6 +19,7 @@ from licraft.api.metrics import metrics_text
 from licraft.api.offline_calls import OFFLINE_CALLS
 from licraft.api.pool_calls import POOL_CALLS
 from licraft.api.queue_calls import QUEUE_CALLS
+from licraft.api.report_calls import REPORT_CALLS
 from licraft.core.outcomes import Code
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
@@ -584,5 +585,5 @@ _CHANGES = (
     ),
 )
 
-_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *POOL_CALLS)
+_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *POOL_CALLS, *REPORT_CALLS)
 CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES)

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from licraft import __version__, wire
-from licraft.api import booking_calls, offline_calls, pool_calls
+from licraft.api import booking_calls, offline_calls, pool_calls, report_calls
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
 from licraft.api.calls import CALLS, CLIENT_CALLS, Health
@@ -233,6 +233,7 @@ EXAMPLES: dict[str, Any] = {
     **offline_calls.EXAMPLES,
     **booking_calls.EXAMPLES,
     **pool_calls.EXAMPLES,
+    **report_calls.EXAMPLES,
     "Readiness": {"ready": True, "state": "serving", "detail": ""},
 }
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from licraft.api import report_calls
 from licraft.wire import HEARTBEAT_STATUSES
 
 _INT32 = 2**31
@@ -203,6 +204,7 @@ FIELDS = {
 """What the fields of all types mean, by name."""
 
 _OWN = {
+    **report_calls.FIELDS,
     "ServerList.version": "Grows with each change of the list",
     "PoolView.version": "The release of the server that answers",
     "PoolView.server": "The server that answers",

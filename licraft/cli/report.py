@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Iterator
-from datetime import date, datetime, timedelta
+from datetime import date, datetime
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -31,9 +31,7 @@ if TYPE_CHECKING:
     from licraft.reports.results import FeatureUsage, Month, Share, UsageReport
     from licraft.reports.usage import Usage
 
-_DAYS = 30
 _ONE_NAME = {"user": one_user, "host": one_machine}
-_OLDEST = date(2000, 1, 1)
 _BATCH = 20_000
 _MAX_GROUPS_BYTES = 4 * 1024 * 1024
 
@@ -165,19 +163,20 @@ def _report(
     from licraft.cli.common.usage_logs import from_folders, from_pool
     from licraft.reports.calendar import Period
     from licraft.reports.log_lines import LogLines
+    from licraft.reports.spans import end_of, midnight, usual_first, whole_hour
     from licraft.reports.usage import Usage
 
     now = datetime.now().astimezone()
     if folders:
         logs = from_folders(folders)
         now = min(now, logs.end.astimezone())
-    end = _midnight(last + timedelta(days=1)) if last and last < now.date() else now
-    begin = _midnight(max(first or _usual_first(end, by), _OLDEST))
+    end = end_of(last, now)
+    begin = midnight(first or usual_first(end, by))
     if begin >= end:
         raise click.UsageError(f"--from {begin:%Y-%m-%d}: expected a day before {end:%Y-%m-%d}")
     if not folders:
         logs = from_pool(pool, begin)
-    begun = logs.begin.astimezone().replace(minute=0, second=0, microsecond=0)
+    begun = whole_hour(logs.begin)
     if begun >= end:
         raise NotPossible(f"the usage log begins on {begun:%Y-%m-%d}: give a later day with --to")
     period = Period(max(begin, begun), end)
@@ -206,20 +205,6 @@ def _follow(usage: Usage, lines: Iterator[Line], period: Period) -> None:
         task = progress.add_task("Reading the usage log", total=1.0)
         while time := usage.follow(islice(lines, _BATCH)):
             progress.update(task, completed=(time - period.begin) / (period.end - period.begin))
-
-
-def _usual_first(end: datetime, by: str) -> date:
-    """The first day if none is given: for a table by month, of twelve months with the last."""
-    if by != "month":
-        return (end - timedelta(days=_DAYS)).date()
-    last = (end - timedelta(microseconds=1)).date()
-    months = last.year * 12 + last.month - 12
-    return date(months // 12, months % 12 + 1, 1)
-
-
-def _midnight(day: date) -> datetime:
-    """The beginning of a day in the time zone of this machine."""
-    return datetime(day.year, day.month, day.day).astimezone()
 
 
 def _names_of(by: str | None, groups: Path | None) -> Callable[[Holder], str] | None:

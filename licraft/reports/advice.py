@@ -20,20 +20,27 @@ class Wanted(NamedTuple):
     enough: int
 
 
+def busiest_of(whole: Wanted, months: Iterable[Wanted], days: int) -> Wanted:
+    """The month that needed the most seats.
+
+    `whole` is about all the `days`, which count as one month if they are not more than that.
+    """
+    if days <= _MONTH_DAYS:
+        return whole
+    known = [month for month in months if month.requests >= LEAST_REQUESTS]
+    return max(known, key=lambda month: month.enough, default=whole)
+
+
 def purchase(
     licensed: int | None, whole: Wanted, months: Iterable[Wanted], days: int
 ) -> tuple[int | None, str]:
     """How many seats to buy for the busiest month, and a sentence that says so.
 
-    The number is None if too little is known. `whole` is about all the `days`, which count as one
-    month if they are not more than that.
+    The number is None if too little is known.
     """
     if licensed is None:
         return None, ""
-    known = [month for month in months if month.requests >= LEAST_REQUESTS]
-    busiest = max(known, key=lambda month: month.enough, default=whole)
-    if days <= _MONTH_DAYS:
-        busiest = whole
+    busiest = busiest_of(whole, months, days)
     lacking = max(0, busiest.enough - licensed)
     too_few = ""
     if days < LEAST_DAYS:
@@ -49,7 +56,7 @@ def purchase(
 
 
 def advice(use: FeatureUsage) -> str:
-    """What a buyer of licenses should know about one feature."""
+    """Advise a buyer of licenses on one feature."""
     if use.advice:
         return f"{use.advice[0].upper()}{use.advice[1:]}."
     if not use.enough["100"]:

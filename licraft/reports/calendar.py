@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, tzinfo
 
-from licraft.reports.advice import Wanted, purchase
+from licraft.reports.advice import Wanted, busiest_of, purchase
 from licraft.reports.feature_use import HOUR_MS, Demand, FeatureUse
 from licraft.reports.licensed import History, mostly
 from licraft.reports.results import ENOUGH_FOR, FeatureUsage, Month, Share
@@ -54,7 +54,7 @@ class Calendar:
     def usage(
         self, feature: str, use: FeatureUse, seats: int | None, licensed: History
     ) -> FeatureUsage:
-        """What a report says of one feature."""
+        """Sum up the use of one feature for a report."""
         week = [0] * 168
         days = [0] * (self._places[-1][0] + 1)
         for number, hour in use.hours.items():
@@ -67,7 +67,9 @@ class Calendar:
             wanted[day] = max(wanted[day], most)
         demand, today = use.demand, licensed[0][1]
         enough = _enough(demand)
-        buy, advice = self._purchase(use, demand, today)
+        whole, months = self._wanted(use, demand)
+        whole_days = self._length_ms // (24 * HOUR_MS)
+        buy, advice = purchase(today, whole, months, whole_days)
         return FeatureUsage(
             feature,
             seats,
@@ -88,12 +90,11 @@ class Calendar:
             advice,
             self._by_month(feature, use, licensed),
             wanted,
+            busiest_of(whole, months, whole_days).enough,
         )
 
-    def _purchase(
-        self, use: FeatureUse, demand: Demand, today: int | None
-    ) -> tuple[int | None, str]:
-        """How many seats to buy, if that can be said, and the sentence about it."""
+    def _wanted(self, use: FeatureUse, demand: Demand) -> tuple[Wanted, list[Wanted]]:
+        """The seats that would have been enough in the whole period, and in each month."""
         months = [
             Wanted(f"in {day:%B %Y}", month.requests.total(), *month.enough_for([99]))
             for day, month in zip(self._month_days, use.months, strict=True)
@@ -102,8 +103,7 @@ class Calendar:
         when = f"from {self._period.begin:%Y-%m-%d} to {last:%Y-%m-%d}"
         if len(months) == 1:
             when = months[0].when
-        whole = Wanted(when, demand.requests.total(), *demand.enough_for([99]))
-        return purchase(today, whole, months, self._length_ms // (24 * HOUR_MS))
+        return Wanted(when, demand.requests.total(), *demand.enough_for([99])), months
 
     def _by_month(self, feature: str, use: FeatureUse, licensed: History) -> list[Month]:
         """The use of a feature in each month."""
@@ -151,7 +151,7 @@ def _sum_up(use: FeatureUse, shares: Sequence[Share], place: Callable[[int], int
 
 
 def share_of(feature: str, name: str, use: FeatureUse) -> Share:
-    """What a report says of the use by one user, machine or group."""
+    """Sum up the use by one user, machine or group for a report."""
     return Share(
         feature,
         name,

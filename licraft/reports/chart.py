@@ -6,6 +6,9 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from typing import NamedTuple
 
+MOST_DAYS = 70
+"""For a longer time there is a bar for each month."""
+
 _WIDTH, _HEIGHT = 720, 150
 _LEFT, _TOP, _BELOW = 44, 16, 34
 """The room around the bars: for the scale, numbers and labels."""
@@ -29,7 +32,7 @@ class Bar(NamedTuple):
 
 
 def chart(bars: Sequence[Bar], about: str) -> str:
-    """Draw bars from left to right; `about` says in words what they show."""
+    """Draw bars from left to right; `about` describes them in words."""
     most = max(max(bar.seats, bar.there or 0, 1) for bar in bars)
     unit = _unit(most)
     top = -(-most // unit) * unit

@@ -45,7 +45,7 @@ class Hour:
 
 @dataclass(slots=True)
 class Spell:
-    """Denials of one asker, who got the seats at the time `until`, if ever."""
+    """Denials of one asker; `until` is the time of its next grant, if there was one."""
 
     count: int = 0
     times: list[int] = field(default_factory=list)
@@ -79,11 +79,11 @@ class FeatureUse:
     def __init__(self, length_ms: int) -> None:
         self._length_ms = length_ms
         self._moves = _moves()
-        """The moves of what is in use, and wanted as well."""
+        """The moves of seats that are in use, and wanted as well."""
         self._served = _moves()
         """The moves up of seats that were wanted before."""
         self._wishes = _moves()
-        """The moves of what is wanted and not in use."""
+        """The moves of seats that are wanted and not in use."""
         self._kept = _moves()
         """The moves up of seats that nobody has asked for: they linger between two programs."""
         self._lengths = array("q")
@@ -115,7 +115,7 @@ class FeatureUse:
     def hold(self, asked: int, start: int, end: int, count: int) -> None:
         """Count seats that were asked for, granted and given back at these times.
 
-        Those that were held when the period began count as a request at its beginning.
+        Seats that were held when the period began count as a request at its beginning.
         """
         moves = self._moves
         if asked == start and 0 <= start < end <= self._length_ms:  # Most are so: this is quick.
@@ -224,7 +224,7 @@ class FeatureUse:
                 self._forget(kept, months, moves, wishful)
                 wanted = wishful[-1]
             else:
-                # What is given back is given back in the period.
+                # All seats are given back within the period.
                 self.seat_ms -= sum(map(mul, changes, map(rshift, moves, repeat(_TIME))))
             used = levels[-1]
 
@@ -302,7 +302,7 @@ class FeatureUse:
     def _want_denied(self) -> None:
         """Have denied requests want seats for the usual time, or until the asker got some.
 
-        Who is denied again in that time has asked for the same seats again.
+        Another denial of the asker in that time is about the same seats.
         """
         usual = max(1, self.usual_ms())
         for spell in self.spells:

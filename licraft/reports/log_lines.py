@@ -18,7 +18,7 @@ _PAGE = 4096
 
 
 class Holder(Struct, gc=False):
-    """Who held seats, or asked for them."""
+    """The user and the machine that held seats, or asked for them."""
 
     user: str = ""
     host: str = ""
@@ -38,6 +38,7 @@ class Line(Struct, gc=False):
     reason: str = ""
     other: str = ""
     text: str = ""
+    help: str = ""
     seconds: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
     times: Annotated[int, Meta(ge=1)] = 1
     licensed: dict[str, SeatChange] | None = None

@@ -7,15 +7,13 @@ from datetime import datetime, timedelta
 from html import escape
 
 from licraft.reports.advice import advice, denials
-from licraft.reports.chart import Bar, chart
+from licraft.reports.chart import MOST_DAYS, Bar, chart
 from licraft.reports.results import ENOUGH_FOR, FeatureUsage, Month, UsageReport, cells, told_apart
 from licraft.reports.tables import printable
 
 MOST_IN_DETAIL = 100
 _DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
-_MOST_DAYS = 70
-"""For a longer time there is a bar for each month."""
 
 _STYLE = """
 :root { --paper: #fbfbf9; --ink: #1c2024; --soft: #5d666f; --line: #e4e5e1; --seat: 47 111 115;
@@ -128,7 +126,7 @@ def _feature(use: FeatureUsage, begin: datetime) -> str:
 
 def _chart(use: FeatureUsage, begin: datetime) -> str:
     """The seats wanted in each month or, for a short time, on each day."""
-    if len(use.days) > _MOST_DAYS:
+    if len(use.days) > MOST_DAYS:
         bars = [_month(month, first=month is use.months[0]) for month in use.months]
         about = "Seats that would have been enough for 99 % of the requests in each month"
         lacking, there = "more than were licensed", "licensed"

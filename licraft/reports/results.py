@@ -1,4 +1,4 @@
-"""What a usage report says, as data: `licraft report usage --json` prints it."""
+"""A usage report as data: `licraft report usage --json` prints it."""
 
 from __future__ import annotations
 
@@ -51,8 +51,9 @@ class FeatureUsage(Struct):
     `seat_hours` some were used offline, and in others the seats were kept for somebody between two
     programs.
 
-    `licensed` are the seats that the license grants today. With `buy` more there would have been
-    enough in the busiest month, and `advice` says so; None if too little is known.
+    `licensed` are the seats that the license grants today. The busiest month `needed` so many for
+    99 % of its requests. With `buy` more there would have been enough, and `advice` says so; None
+    if too little is known.
     """
 
     feature: str
@@ -74,10 +75,11 @@ class FeatureUsage(Struct):
     advice: str = ""
     months: list[Month] = []
     wanted_days: list[int] = []
+    needed: int = 0
 
 
 def told_apart(features: Iterable[FeatureUsage]) -> dict[str, Callable[[FeatureUsage], float]]:
-    """The columns of what is told apart from the seat-hours, if there is any."""
+    """The columns for offline and lingering seat-hours, if there are any."""
     columns: dict[str, Callable[[FeatureUsage], float]] = {
         "OFFLINE": lambda use: use.offline_hours,
         "LINGERING": lambda use: use.lingering_hours,
@@ -87,7 +89,7 @@ def told_apart(features: Iterable[FeatureUsage]) -> dict[str, Callable[[FeatureU
 
 
 class UsageReport(Struct):
-    """A usage report: `missing` events are not in the log, `notes` say what else is wrong."""
+    """A usage report: `missing` events are not in the log, `notes` name further faults."""
 
     begin: str
     end: str

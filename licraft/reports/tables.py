@@ -18,7 +18,7 @@ _PLAIN = re.compile(r"[\w ./@+-]*")
 
 
 def usage_csv(report: UsageReport) -> str:
-    """The features, or what each user, machine, group or hour had of them (RFC 4180)."""
+    """The features, or their use by each user, machine, group, hour or month."""
     rows: list[Iterable[object]]
     if report.by:
         heads = ["feature", report.by, "peak", "seat_hours", "requests", "denied"]
@@ -49,6 +49,11 @@ def usage_csv(report: UsageReport) -> str:
             )
             for use in report.features
         ]
+    return as_csv(heads, rows)
+
+
+def as_csv(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
+    """A table with its line of heads (RFC 4180)."""
     return "".join(",".join(map(_cell, row)) + "\r\n" for row in [heads, *rows])
 
 

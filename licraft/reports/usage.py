@@ -39,8 +39,8 @@ OneName = Callable[[Collection[str]], Mapping[str, str]]
 class Held:
     """The checkouts that the pool knows, by id: each as a line about its grant.
 
-    `as_of` has when each server told of its own; None if it did not. Those that are offline are at
-    no server.
+    `as_of` has when each server told of its own; None if it did not. Offline checkouts are at no
+    server.
     """
 
     as_of: Mapping[str, datetime | None]
@@ -60,9 +60,9 @@ class Usage:
     ) -> None:
         """Look at one feature, or at all.
 
-        `name_of` says for whom use is summed up, a user for example, and `one_name` which of these
-        names are the same. `held` are the checkouts that the pool knows; without it the log alone
-        tells.
+        `name_of` gives the name under which use is summed up, that of a user for example.
+        `one_name` joins names that mean the same. `held` are the checkouts that the pool knows;
+        without it the log alone tells.
         """
         self._period = period
         self._begin_ms = period.begin.timestamp() * 1000
@@ -72,18 +72,19 @@ class Usage:
         self._held = held
         self._ended: set[str] = set()
         self._open: dict[str, Line] = {}
-        """The grants whose end is not known yet; those that are offline are at no server."""
+        """The grants whose end is not known yet; offline ones are at no server."""
         self._offline: dict[str, int] = {}
         """Since when checkouts are offline."""
         self._denied: dict[_Asker, Spell] = {}
-        """Those who got no seats since they were denied some."""
+        """The askers that have got no seats since a denial."""
         self._missed: dict[str, int] = {}
         """The last time at which events of a server were missed."""
         self._uses: dict[str, FeatureUse] = {}
         self._shares: dict[tuple[str, str], FeatureUse] = {}
-        self._licensed = LicensedSeats()
+        self.licensed = LicensedSeats()
         self._missing = 0
-        self._notes: list[str] = []
+        self.gaps: list[str] = []
+        """The sentences about events that are missing in the log."""
 
     def follow(self, lines: Iterable[Line]) -> datetime | None:
         """Take note of events, about in the order of time; returns the time of the last one."""
@@ -128,7 +129,8 @@ class Usage:
         self._end_all()
         if missing := self._missing + damaged:
             text = f"up to {missing:,} events are missing in the log: more may have been in use"
-            self._notes.insert(0, text)
+            self.gaps.insert(0, text)
+        notes = self.gaps.copy()
         seats, licensed = seats or {}, licensed or {}
         calendar = Calendar(self._period)
         names = {*self._uses, *(name for name in seats if self._feature in ("", name))}
@@ -137,7 +139,7 @@ class Usage:
         for name in sorted(names):
             use = self._uses.pop(name, None) or FeatureUse(self._period.length_ms)
             use.count(calendar.months)
-            history = self._licensed.history(name, licensed.get(name))
+            history = self.licensed.history(name, licensed.get(name))
             features.append(calendar.usage(name, use, seats.get(name), history))
             if by == "hour":
                 shares += calendar.by_hour(name, use)
@@ -146,7 +148,7 @@ class Usage:
         if above := [use.feature for use in features if use.peak > (use.seats or use.peak)]:
             which = ", ".join(above[:_NAMED]) + (" and others" if above[_NAMED:] else "")
             text = "their peak is from a time with a larger license, or with an overdraft"
-            self._notes.append(f"{which}: SEATS are those of today; {text}")
+            notes.append(f"{which}: SEATS are those of today; {text}")
         if self._one_name is not None:
             self._join(self._one_name)
         while self._shares:
@@ -160,7 +162,7 @@ class Usage:
             self._period.end.isoformat(timespec="seconds"),
             by,
             missing,
-            self._notes,
+            notes,
             features,
             shares,
         )
@@ -176,7 +178,7 @@ class Usage:
 
     def _follow_rare(self, line: Line, now: int) -> None:
         if line.kind == "denied":
-            self._deny(line, now - int((line.seconds + TOLD_S) * 1000))
+            self._deny(line, asked_ms(line, now))
         elif line.kind in ("moved", "adopted"):
             known = self._open.get(line.checkout)
             if known is not None:
@@ -186,7 +188,7 @@ class Usage:
                 if not self._missed:  # It was granted before the log begins.
                     line.time = min(line.time, self._period.begin)
         elif line.kind == "license":
-            self._licensed.change(now, line.licensed)
+            self.licensed.change(now, line.licensed)
         elif line.kind == "offline":
             self._follow_offline(line, now)
         elif line.kind == "reclaimed":
@@ -198,7 +200,7 @@ class Usage:
             if 0 <= now < self._period.length_ms:
                 self._missing += line.count
             if not line.count:
-                self._notes.append(line.text)
+                self.gaps.append(line.text)
             if len(self._open) > MOST_OPEN:
                 self._end_missed()
 
@@ -296,7 +298,7 @@ class Usage:
         return use
 
     def _join(self, one_name: OneName) -> None:
-        """Sum up under one name whatever is used under several."""
+        """Sum up the use under several names of one user or machine."""
         names = one_name({name for _, name in self._shares})
         for feature, name in [key for key in self._shares if names[key[1]] != key[1]]:
             use = self._shares.pop((feature, name))
@@ -308,8 +310,13 @@ class Usage:
         return int(time.timestamp() * 1000 - self._begin_ms)
 
 
+def asked_ms(denial: Line, told_ms: int) -> int:
+    """When a request was made whose denial was told at this time."""
+    return told_ms - int((denial.seconds + TOLD_S) * 1000)
+
+
 def _asker(line: Line) -> _Asker:
-    """Who asks for a feature: a user at a machine; each for itself if that is not known."""
+    """The asker of a feature: a user at a machine; each event for itself if that is not known."""
     if line.asker:
         return line.feature, "", line.asker
     who = line.client

@@ -37,6 +37,7 @@ from licraft.server.administration.queue import QUESTION as QUEUE
 from licraft.server.administration.queue import PoolQueue
 from licraft.server.administration.told_trouble import QUESTION as TROUBLE
 from licraft.server.administration.trouble import Trouble
+from licraft.server.administration.use_reports import UseReports
 from licraft.server.administration.views import Views
 from licraft.server.administration.watching import Watching
 from licraft.server.clients.access_rules import QUESTION as POLICY
@@ -321,6 +322,8 @@ class LicenseServer:
         )
         self.check = checks.check
         self.usage = self._usage_log.read
+        self._use_reports = UseReports(here, views, offline.listed)
+        self.usage_report = self._use_reports.report
         grants.announce = queue.announce
         self.queue = queue.show
         self.serve_first = queue.serve_first
@@ -510,6 +513,7 @@ class LicenseServer:
         self._told_trouble.close()
         self._notices.close()
         self._earlier_usage.close()
+        self._use_reports.close()
         self.proposer.close()
         await self._time.close()
         await self._audit_log.close()

@@ -57,6 +57,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         "pool_bodies",
         "proof_texts",
         "replication",
+        "reports",
         "texts",
         "values",
         "wire",

@@ -29,6 +29,7 @@ from licraft.monitoring.history import History
 from licraft.monitoring.license_preview import LicensePreview
 from licraft.monitoring.queue import QueueList
 from licraft.monitoring.rules import RuleList, RuleView
+from licraft.monitoring.use_sheet import Counting
 from licraft.offline.bodies import (
     OfflineList,
     OfflineRenewal,
@@ -311,6 +312,9 @@ class FakeLicenseServer:
 
     async def set_pool(self, request) -> PoolView:
         return self.pool()
+
+    async def usage_report(self, parameters) -> tuple[int, Counting]:
+        return 202, Counting(0.5, 0)
 
     async def restore_usage(self, request) -> None:
         pass

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from licraft.cli.common.failures import NotPossible
 from licraft.cli.common.options import PoolOptions
 from licraft.errors import Denied, LicraftError, PoolUnavailable
-from licraft.reports.log_lines import Holder, Line, LogLines
+from licraft.reports.log_lines import LogLines
 from licraft.reports.usage import Held
-from licraft.wire import AuthorizationList
+from licraft.server.administration.held_seats import held_seats
 
 if TYPE_CHECKING:
     from licraft.client import Client
@@ -87,10 +87,9 @@ def from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
         raise PoolUnavailable("; ".join(faults))
     url = min(begun, key=begun.__getitem__)
     log = _lines(pool, url, begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"))
-    held = None if listed.truncated else _held(listed, offline)
     seats = {feature.feature: feature.deployed for feature in features}
     licensed = {feature.feature: feature.entitled for feature in features}
-    return UsageLogs(begun[url], now, [log], held, seats, licensed)
+    return UsageLogs(begun[url], now, [log], held_seats(listed, offline), seats, licensed)
 
 
 def _offline(client: Client) -> list[OfflineView]:
@@ -99,40 +98,6 @@ def _offline(client: Client) -> list[OfflineView]:
         return client.offline()
     except Denied:
         return []
-
-
-def _held(listed: AuthorizationList, offline: list[OfflineView]) -> Held:
-    """The checkouts that the pool has listed."""
-    checkouts = {
-        a.id: Line(
-            id="",
-            time=datetime.fromisoformat(a.granted_at),
-            kind="granted",
-            server=a.server,
-            feature=a.feature,
-            count=a.count,
-            checkout=a.id,
-            client=Holder(a.client.user, a.client.host),
-        )
-        for a in listed.authorizations
-    }
-    for seats in offline:
-        if not seats.written_off:
-            checkouts[seats.id] = Line(
-                id="",
-                time=datetime.fromisoformat(seats.since),
-                kind="offline",
-                server="",
-                feature=seats.feature,
-                count=seats.count,
-                checkout=seats.id,
-                client=Holder(seats.client.user, seats.client.host),
-            )
-    as_of = {
-        server: None if time is None else datetime.fromisoformat(time)
-        for server, time in listed.as_of.items()
-    }
-    return Held(as_of, checkouts)
 
 
 def _lines(pool: PoolOptions, url: str, begin: str) -> Iterator[bytes]:

@@ -12,11 +12,11 @@ import pytest
 from click.testing import CliRunner
 
 from licraft.cli.main import cli
-from licraft.cli.report import _usual_first
 from licraft.monitoring.events import EventKind, PoolEvent, SeatChange
 from licraft.reports.advice import Wanted, purchase
 from licraft.reports.chart import Bar, chart
 from licraft.reports.licensed import LicensedSeats, mostly
+from licraft.reports.spans import usual_first
 from licraft.server.events.usage_files import UsageFiles
 from licraft.wire import ClientInfo
 
@@ -133,7 +133,7 @@ def test_a_scale_has_few_round_marks_up_to_the_highest_bar(most):
     ],
 )
 def test_a_table_by_month_has_twelve_months(end, first):
-    assert _usual_first(end, "month") == first
+    assert usual_first(end, "month") == first
 
 
 YEAR = Wanted("from 2026-01-01 to 2026-12-31", 900, 149)

@@ -1,0 +1,78 @@
+"""Shortens a usage report to the figures of one sheet: paid for, wanted and enough."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import timedelta
+from itertools import pairwise
+
+from licraft.monitoring.use_sheet import FeatureNeed
+from licraft.reports.advice import LEAST_DAYS, advice
+from licraft.reports.calendar import Period
+from licraft.reports.chart import MOST_DAYS
+from licraft.reports.feature_use import HOUR_MS
+from licraft.reports.licensed import History, mostly
+from licraft.reports.results import FeatureUsage, UsageReport
+from licraft.reports.spans import last_day, midnight
+
+_WEEK_MS = LEAST_DAYS * 24 * HOUR_MS
+
+
+class Sheet:
+    """The steps of a chart for a period, days or months, and the features in these steps."""
+
+    def __init__(self, period: Period) -> None:
+        first, last = period.begin.date(), last_day(period.end)
+        days = [first + timedelta(days=number) for number in range((last - first).days + 1)]
+        self._length_ms = period.length_ms
+        self._by_month = len(days) > MOST_DAYS
+        self.steps = list(map(str, days))
+        """The days, as 2026-11-21; for a long time the months, as 2026-11."""
+        if self._by_month:
+            self.steps = list(dict.fromkeys(f"{day:%Y-%m}" for day in days))
+        begin = period.begin.timestamp()
+        ends = (round((midnight(day, period.zone).timestamp() - begin) * 1000) for day in days[1:])
+        self._days = list(pairwise([0, *ends, period.length_ms]))
+
+    def features(
+        self, report: UsageReport, history: Callable[[str, int | None], History]
+    ) -> list[FeatureNeed]:
+        """The features that are licensed or were used; names that somebody mistyped are not."""
+        return [
+            self._need(use, history(use.feature, use.licensed))
+            for use in report.features
+            if use.seats is not None or use.enough["100"]
+        ]
+
+    def _need(self, use: FeatureUsage, history: History) -> FeatureNeed:
+        if self._by_month:
+            licensed = [month.licensed for month in use.months]
+            wanted = [month.wanted for month in use.months]
+            enough = [month.enough["99"] for month in use.months]
+        else:
+            licensed = [mostly(history, begin, end) for begin, end in self._days]
+            wanted, enough = use.wanted_days, []
+        return FeatureNeed(
+            feature=use.feature,
+            licensed=use.licensed,
+            peak=use.peak,
+            wanted=max(wanted),
+            enough=use.needed,
+            requests=use.requests,
+            denied=sum(use.denied.values()),
+            buy=use.buy,
+            idle=use.idle if self._had_time(history) else None,
+            advice=advice(use),
+            licensed_steps=licensed,
+            wanted_steps=wanted,
+            enough_steps=enough,
+        )
+
+    def _had_time(self, history: History) -> bool:
+        """Whether the seats of today were there for a week of the period: new ones are not idle."""
+        today = history[0][1] or 0
+        since = 0.0
+        for (changed, _), (_, before) in pairwise(history):
+            if before is not None and before < today:
+                since = max(since, changed)
+        return self._length_ms - since >= _WEEK_MS

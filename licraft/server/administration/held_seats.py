@@ -1,0 +1,47 @@
+"""Tells a usage report which checkouts are still held: the log does not have their end."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime
+
+from licraft.offline.bodies import OfflineView
+from licraft.reports.log_lines import Holder, Line
+from licraft.reports.usage import Held
+from licraft.wire import AuthorizationList
+
+
+def held_seats(listed: AuthorizationList, offline: Iterable[OfflineView]) -> Held | None:
+    """The checkouts that the pool has listed; None if they were too many for the list."""
+    if listed.truncated:
+        return None
+    checkouts = {
+        a.id: Line(
+            id="",
+            time=datetime.fromisoformat(a.granted_at),
+            kind="granted",
+            server=a.server,
+            feature=a.feature,
+            count=a.count,
+            checkout=a.id,
+            client=Holder(a.client.user, a.client.host),
+        )
+        for a in listed.authorizations
+    }
+    for seats in offline:
+        if not seats.written_off:
+            checkouts[seats.id] = Line(
+                id="",
+                time=datetime.fromisoformat(seats.since),
+                kind="offline",
+                server="",
+                feature=seats.feature,
+                count=seats.count,
+                checkout=seats.id,
+                client=Holder(seats.client.user, seats.client.host),
+            )
+    as_of = {
+        server: None if time is None else datetime.fromisoformat(time)
+        for server, time in listed.as_of.items()
+    }
+    return Held(as_of, checkouts)

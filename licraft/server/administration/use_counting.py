@@ -1,0 +1,130 @@
+"""The process that counts a usage report for a server, which goes on granting meanwhile.
+
+It reads a `Job` from its input. It writes a line with the part that is done now and then, and at
+last a line with the `UseSheet`.
+"""
+
+from __future__ import annotations
+
+import gc
+import os
+import resource
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import date, datetime
+from itertools import islice
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from licraft.clock import iso
+from licraft.monitoring.use_sheet import UseSheet
+from licraft.offline.bodies import OfflineView
+from licraft.reports.calendar import Period
+from licraft.reports.denied import Denials
+from licraft.reports.log_lines import LogLines
+from licraft.reports.sheet import Sheet
+from licraft.reports.spans import end_of, midnight, whole_hour
+from licraft.reports.tables import usage_csv
+from licraft.reports.usage import Usage
+from licraft.server.administration.held_seats import held_seats
+from licraft.server.events.usage_files import between
+from licraft.wire import AuthorizationList
+
+MEMORY_BYTES = 1 << 30
+PROCESSOR_S = 600
+NO_MEMORY = 3
+"""The exit status if the report needs more memory than it may have."""
+_NICE = 10
+_BATCH = 50_000
+
+
+class Days(msgspec.Struct, frozen=True):
+    """The days of a report, in a time zone or in that of the machine."""
+
+    first: date
+    last: date
+    zone: str
+    denials_of: date | None
+    """The one day whose denials are listed; without it those of all days are."""
+
+
+class Job(msgspec.Struct):
+    """A report to count, and the facts that only the running server knows."""
+
+    days: Days
+    server: str
+    folder: str
+    now_s: float
+    seats: dict[str, int]
+    licensed: dict[str, int]
+    listed: AuthorizationList | None
+    offline: list[OfflineView]
+
+
+def count(job: Job, tell: Callable[[float], None]) -> UseSheet:
+    """Read the usage log and count; `tell` gets the part that is done, from 0 to 1."""
+    days, folder = job.days, Path(job.folder)
+    zone = ZoneInfo(days.zone) if days.zone else None
+    now = datetime.fromtimestamp(job.now_s, zone).astimezone(zone)
+    begin, end = midnight(days.first, zone), end_of(days.last, now, zone)
+    zone_name = days.zone or now.tzname() or ""
+    found = UseSheet(job.server, iso(job.now_s), zone_name, str(days.first), str(days.last), [])
+    earliest = next(LogLines().read([between(folder, "", "")]), None)
+    if earliest is None:
+        found.notes.append(f"{job.server} has no usage log yet")
+        return found
+    begun = whole_hour(earliest.time, zone)
+    if begun > begin:
+        found.notes.append(
+            f"the usage log of {job.server} begins on {begun.day} {begun:%B %Y at %H:%M}:"
+            " nothing is known of the time before"
+        )
+    if begun >= end:
+        return found
+
+    period = Period(max(begin, begun), end, zone)
+    usage = Usage(period, held=held_seats(job.listed, job.offline) if job.listed else None)
+    denied = period
+    if day := days.denials_of:
+        denied = Period(max(midnight(day, zone), begun), end_of(day, now, zone), zone)
+    denials, log = Denials(denied), LogLines()
+    lines = denials.passing(log.read([between(folder, iso(begin.timestamp()), "")]))
+    while time := usage.follow(islice(lines, _BATCH)):
+        tell((time - period.begin) / max(now - period.begin, time.resolution))
+    report = usage.report("", job.seats, log.damaged, job.licensed)
+    sheet = Sheet(period)
+    found.notes += usage.gaps
+    found.steps, found.features = sheet.steps, sheet.features(report, usage.licensed.history)
+    found.csv = usage_csv(report)
+    found.denials = denials.listed() if denied.begin < denied.end else None
+    return found
+
+
+def _step_back() -> None:
+    """Leave processor and memory to the server, as far as the system lets a process do that."""
+    with suppress(OSError):
+        os.nice(_NICE)
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+    for kind, most in ((resource.RLIMIT_AS, MEMORY_BYTES), (resource.RLIMIT_CPU, PROCESSOR_S)):
+        with suppress(OSError, ValueError):  # ValueError: the limit is lower already.
+            resource.setrlimit(kind, (most, most))
+
+
+def main() -> None:
+    """Do the job that the input has."""
+    _step_back()
+    gc.disable()  # It would look for cycles in millions of events, and there are none.
+    job = msgspec.json.decode(sys.stdin.buffer.read(), type=Job)
+    try:
+        found = count(job, lambda done: print(f"{min(max(done, 0), 1):.2f}", flush=True))
+        sys.stdout.buffer.write(msgspec.json.encode(found) + b"\n")
+    except MemoryError:
+        os._exit(NO_MEMORY)
+
+
+if __name__ == "__main__":
+    main()
