@@ -62,6 +62,8 @@ class Job(msgspec.Struct):
     licensed: dict[str, int]
     listed: AuthorizationList | None
     offline: list[OfflineView]
+    licenses: list[bytes]
+    """The latest events about licenses: the log has them only some seconds later."""
 
 
 def count(job: Job, tell: Callable[[float], None]) -> UseSheet:
@@ -94,6 +96,7 @@ def count(job: Job, tell: Callable[[float], None]) -> UseSheet:
     lines = denials.passing(log.read([between(folder, iso(begin.timestamp()), "")]))
     while time := usage.follow(islice(lines, _BATCH)):
         tell((time - period.begin) / max(now - period.begin, time.resolution))
+    usage.follow(log.read([job.licenses]))
     report = usage.report("", job.seats, log.damaged, job.licensed)
     sheet = Sheet(period)
     found.notes += usage.gaps

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import subprocess
 import sys
+from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,12 +22,14 @@ import msgspec
 
 from licraft.core.outcomes import Code
 from licraft.errors import ProposalError
+from licraft.monitoring.events import EventKind
 from licraft.monitoring.use_sheet import Counting
 from licraft.offline.bodies import OfflineList
 from licraft.reports.spans import OLDEST, usual_first
 from licraft.server.administration import use_counting
 from licraft.server.administration.use_counting import Days, Job
 from licraft.server.administration.views import Views
+from licraft.server.events.stream import Events, Told
 from licraft.server.log.here import Here
 from licraft.wire import AuthorizationList, Problem
 
@@ -41,6 +44,7 @@ KEPT_S, KEPT_TIMES = 30.0, 30
 COMMAND = (sys.executable, "-m", use_counting.__name__)
 _PACKAGES = Path(__file__).parents[3]
 """In this folder the child finds the same licraft, also one that is not installed."""
+_LICENSES = 10
 _INSTEAD = "ask for fewer days, or run `licraft report usage` on another machine"
 
 Answer = msgspec.Raw | Problem
@@ -90,7 +94,9 @@ class _Child:
 class UseReports:
     """The usage reports of one server."""
 
-    def __init__(self, here: Here, views: Views, offline: Callable[[], OfflineList]) -> None:
+    def __init__(
+        self, here: Here, views: Views, offline: Callable[[], OfflineList], events: Events
+    ) -> None:
         self._here = here
         self._views = views
         self._offline = offline
@@ -98,6 +104,8 @@ class UseReports:
         """By days and by the number of the license file, in the order in which they were asked."""
         self._turn = asyncio.Lock()
         self._child = _Child()
+        self._licenses: deque[bytes] = deque(maxlen=_LICENSES)
+        events.listeners.append(self._listen)
 
     async def report(self, parameters: Mapping[str, str]) -> Answer | tuple[int, Counting]:
         """The report for `span`, or for the days `from` and `to`; 202 while it is being counted."""
@@ -125,6 +133,10 @@ class UseReports:
         for task in self._open():
             task.cancel()
         self._child.end()
+
+    def _listen(self, told: Told) -> None:
+        if told.event.kind is EventKind.LICENSE:
+            self._licenses.append(told.line)
 
     def _open(self) -> list[asyncio.Task[Answer]]:
         return [report.task for report in self._reports.values() if not report.task.done()]
@@ -175,6 +187,7 @@ class UseReports:
             {seats.feature: seats.entitled for seats in features},
             listed if isinstance(listed, AuthorizationList) else None,
             self._offline().seats,
+            list(self._licenses),
         )
 
     def _failed(self, why: str) -> Problem:

@@ -1,0 +1,96 @@
+"""A server whose usage log has an invented year up to yesterday, in days of UTC.
+
+On each day `cad` is wanted more than on the day a year before: at last 25 seats, of which 20 are
+licensed. Of `mesh` 27 of 40 are used, on Mondays; `sim` fits. Yesterday a policy denied carl, too.
+"""
+
+import itertools
+import shutil
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import UTC, date, datetime, timedelta
+from pathlib import Path
+
+import msgspec
+
+from licraft.monitoring.events import EventKind, PoolEvent, SeatChange
+from licraft.server.events.usage_files import UsageFiles
+from licraft.wire import ClientInfo
+from support.processes import ServerPool
+
+SEATS = {"cad": 20, "mesh": 40, "sim": 6}
+FORMULA = '=HYPERLINK("x")<img src=x onerror="window.hit=1">'
+"""The name of a user whom `cad` was denied yesterday."""
+_BOUGHT = 150
+"""So many days ago `cad` got its 20 seats; before that it had 15."""
+
+
+def today() -> date:
+    """The day in UTC."""
+    return datetime.now(UTC).date()
+
+
+def year(days: int = 365) -> Iterator[bytes]:
+    """The lines of the last days, in the order of time."""
+    numbers = itertools.count(1)
+    for ago in range(days, 0, -1):
+        morning = datetime.fromisoformat(f"{today() - timedelta(days=ago)}T09:00Z")
+        for second, kind, fields in sorted(_day(ago, morning), key=lambda event: event[0]):
+            time = f"{morning + timedelta(seconds=second):%Y-%m-%dT%H:%M:%S.%fZ}"
+            event = PoolEvent(f"alpha.1.{next(numbers)}", time, kind, "alpha", **fields)
+            yield msgspec.json.encode(event)
+
+
+def _day(ago: int, morning: datetime) -> Iterator[tuple[int, EventKind, dict]]:
+    """The events of one day, each with its seconds since the morning."""
+    if ago == _BOUGHT:
+        yield -60, EventKind.LICENSE, {"licensed": {"cad": SeatChange(15, 20)}}
+    seats = SEATS | {"cad": 20 if ago <= _BOUGHT else 15}
+    cad = 25 - ago // 28 - (ago - 1) % 3 * 2
+    wanted = {"cad": cad, "mesh": 27 * (morning.weekday() == 0), "sim": 6}
+    for feature, people in wanted.items():
+        for number in range(people):
+            user = FORMULA if (ago, number) == (1, 24) else f"user{number}"
+            client = ClientInfo(user=user, host=f"ws{number}")
+            about = {"feature": feature, "count": 1, "client": client}
+            if number < seats[feature]:
+                about["checkout"] = f"{feature}-{ago}-{number}"
+                yield 60 * number, EventKind.GRANTED, about
+                yield 60 * number + 7200, EventKind.RETURNED, about | {"seconds": 7200.0}
+            else:
+                text = (
+                    f"{feature}: none left, {seats[feature]} of {seats[feature]} seats are in use"
+                )
+                yield (
+                    60 * number + 3,
+                    EventKind.DENIED,
+                    about | {"reason": "no_seats", "text": text},
+                )
+    if ago == 1:
+        carl = {"feature": "sim", "count": 1, "client": ClientInfo(user="carl", host="lap7")}
+        text = "sim: line 4 of the policy denies it to carl"
+        for hour in (1, 2, 5):
+            yield 3600 * hour + 3, EventKind.DENIED, carl | {"reason": "excluded", "text": text}
+
+
+def server_with(
+    directory: Path, lines: Iterable[bytes], seats: Mapping[str, int] = SEATS, **start: str
+) -> ServerPool:
+    """A running pool of one, in UTC, that has always had these seats; the caller closes it."""
+    pool = ServerPool(directory, 1, ttl_s=120.0)
+    pool.environ["TZ"] = "UTC"
+    try:
+        pool.start()
+        pool.wait_ready()
+        pool.install(seats)
+        pool.stop("alpha")
+        folder = directory / "data" / "alpha" / "usage"
+        shutil.rmtree(folder)
+        files, rest = UsageFiles(folder), iter(lines)
+        while some := list(itertools.islice(rest, 20_000)):
+            files.append(some)
+        pool.start(**start)
+        pool.wait_ready()
+    except BaseException:
+        pool.close()
+        raise
+    return pool
