@@ -22,8 +22,8 @@ _DIGEST = b"{digest}"
 """What stands in the page for the digest of its files."""
 _MODULES = b"{modules}"
 """What stands there for the modules, which are all loaded at once: they import each other."""
-_LATER = "uplot"
-"""The library that is loaded when a plot is looked at."""
+_LATER = ("vendor/uplot", "use.js", "use-")
+"""These are loaded when a plot, or the view "Use", is looked at."""
 
 _MEDIA = {
     ".html": b"text/html; charset=utf-8",
@@ -69,7 +69,7 @@ class _Files:
         modules = "\n".join(
             f'<link rel="modulepreload" href="web/{self.digest}/{name}">'
             for name in bodies
-            if name.endswith(".js") and _LATER not in name
+            if name.endswith(".js") and not name.startswith(_LATER)
         )
         page = bodies[_PAGE].replace(_MODULES, modules.encode())
         page = page.replace(_DIGEST, self.digest.encode())

@@ -1,0 +1,155 @@
+// The two tables of the view "Use": the features, and the denials.
+
+import { address, adjust, view } from "./address.js";
+import { html, useState } from "./library.js";
+import { byDay, days, verdict, why } from "./use-words.js";
+import { count, day, figure } from "./words.js";
+
+/** So many rows are shown at first, and fit on the sheet: more denials if it has no chart. */
+const FEATURES = 10;
+const ASKERS = 6;
+const MANY_ASKERS = 14;
+
+const collator = new Intl.Collator("en", { numeric: true });
+const compare = (a, b) => (typeof a === "string" ? collator.compare(a, b) : b - a);
+
+/** A column of numbers, which are sorted with the greatest first. */
+const numbers = (title, field, kind = "") => ({
+  title,
+  field,
+  kind: `number ${kind}`,
+  cell: (row) => (row[field] === null ? "–" : figure(row[field])),
+});
+
+/** The features, by urgency; `onChoose` is called when the chart of one is asked for. */
+export function Features({ sheet, features, chosen, onChoose }) {
+  const link = (use) =>
+    html`<a
+      href=${address({ ...view.value, of: use.feature })}
+      aria-current=${use === chosen ? "true" : undefined}
+      onClick=${onChoose}
+      >${use.feature}</a
+    >`;
+  const advice = (use) => html`<span class=${verdict(use).kind}>${verdict(use).text}</span>`;
+  const columns = [
+    { title: "Feature", field: "feature", kind: "what", cell: (use) => (chosen ? link(use) : use.feature) },
+    numbers("Paid for", "licensed"),
+    numbers("Wanted", "wanted"),
+    numbers("Enough", "enough"),
+    numbers("Denied", "denied", "wide"),
+    { title: "Advice", field: "", kind: "verdict", cell: advice },
+  ];
+  return html`<${Listed}
+    title="Features"
+    things="features"
+    columns=${columns}
+    rows=${features}
+    first=${FEATURES}
+    sought="Find a feature"
+    words=${(use) => use.feature}
+    file=${["use", sheet, sheet.csv]}
+  >
+    <b>Paid for</b>: licensed today. <b>Wanted</b>: the most seats in use, waited for or denied at one
+    time. <b>Enough</b>: would have served 99 % of the requests at once${
+      byDay(sheet) && sheet.steps.length <= 31 ? "" : ", in the busiest month"
+    }. <b>Idle</b>: never used, not even at the peak.
+  <//>`;
+}
+
+export function Denials({ denials, yesterday, roomy }) {
+  const { total, askers, first, last } = denials;
+  const left = total - askers.reduce((sum, asker) => sum + asker.times, 0);
+  const at = (time) => `${first === last ? "" : `${day(time.slice(0, 10))}, `}${time.slice(11, 16)}`;
+  const when = (asker) => [...new Set([at(asker.first), at(asker.last)])].join(" to ");
+  const who = ({ user, host }) =>
+    html`${user || html`<span class="soft">no name</span>`} <small class="soft">${host}</small>`;
+  const reason = (asker) => html`${why(asker.reason)}<small class="soft">${asker.text}</small>`;
+  const columns = [
+    { title: "Who", field: "user", kind: "who", cell: who },
+    { title: "Feature", field: "feature", kind: "who", cell: (asker) => asker.feature },
+    { title: "Why", field: "reason", kind: "why", cell: reason },
+    numbers("Times", "times"),
+    { title: "When", field: "first", kind: "when wide", cell: when },
+  ];
+  return html`<${Listed}
+    title=${yesterday ? `Denied yesterday, ${day(first)}` : `Denied, ${days(denials)}`}
+    things="rows"
+    columns=${columns}
+    rows=${askers}
+    first=${roomy ? MANY_ASKERS : ASKERS}
+    sought="Find a user, machine or feature"
+    words=${({ user, host, feature }) => `${user}\n${host}\n${feature}`}
+    file=${["denials", denials, denials.csv]}
+  >
+    ${total ? `${count(total, "request was", "requests were")} denied.` : "No request was denied."}
+    ${left > 0 && ` ${figure(left)} of them are not listed: the list ends after ${figure(askers.length)} rows.`}
+  <//>`;
+}
+
+/**
+ * A table that can be searched, sorted and saved; its `first` rows are shown at first, and printed.
+ * The search is in the address under the name of the `things`, and the order with `-by` behind that.
+ */
+function Listed({ title, things, columns, rows, first, sought, words, file, children }) {
+  const [all, setAll] = useState(false);
+  const { [things]: text = "", [`${things}-by`]: by = "" } = view.value;
+  const found = rows.filter((row) => words(row).toLowerCase().includes(text.trim().toLowerCase()));
+  if (by && columns.some(({ field }) => field === by)) found.sort((a, b) => compare(a[by], b[by]));
+  const head = ({ title, field, kind }) => {
+    const way = kind.startsWith("number") ? "descending" : "ascending";
+    return html`<th class=${kind} aria-sort=${field === by ? way : undefined}>
+      <button onClick=${() => adjust({ [`${things}-by`]: field }, { typing: true })}>${title}</button>
+    </th>`;
+  };
+  const line = (row, at) =>
+    html`<tr class=${at < first ? "" : "unprinted"}>
+      ${columns.map(({ kind, cell }) => html`<td class=${kind}>${cell(row)}</td>`)}
+    </tr>`;
+  return html`<section class="use-card" aria-label=${title}>
+    <div class="use-title">
+      <h2>${title}</h2>
+      ${
+        (rows.length > first || text) &&
+        html`<input
+          type="search"
+          aria-label=${sought}
+          placeholder=${sought}
+          maxlength="100"
+          value=${text}
+          onInput=${({ target }) => adjust({ [things]: target.value }, { typing: true })}
+        />`
+      }
+      ${
+        rows.length > 0 &&
+        html`<button aria-label="Save as CSV: ${title}" onClick=${() => save(...file)}>Save as CSV</button>`
+      }
+    </div>
+    ${
+      found.length > 0 &&
+      html`<table>
+        <thead><tr>${columns.map(head)}</tr></thead>
+        <tbody>${(all ? found : found.slice(0, first)).map(line)}</tbody>
+      </table>`
+    }
+    <p class="small" role="status">
+      ${text ? `With “${text}”: ${figure(found.length)} of ${figure(rows.length)} ${things}.` : null}
+    </p>
+    ${
+      found.length > first &&
+      html`<button class="use-more" onClick=${() => setAll(!all)}>
+          ${all ? `Show the first ${first}` : `Show all ${figure(found.length)} ${things}`}
+        </button>
+        <p class="printed small">These are the first ${first} of ${figure(found.length)} ${things}.</p>`
+    }
+    <p class="soft small">${children}</p>
+  </section>`;
+}
+
+/** Hand CSV to the browser as a file. By the mark at its beginning Excel reads it as UTF-8. */
+function save(name, { first, last }, csv) {
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(new Blob(["\ufeff", csv], { type: "text/csv" }));
+  link.download = `license-${name}-${first === last ? first : `${first}-to-${last}`}.csv`;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}

@@ -1,0 +1,198 @@
+"""The view "Use" in a real browser: it answers the boss, on the screen and on paper."""
+
+import csv
+import json
+import re
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from support.invented_year import FORMULA, SEATS, server_with, today, year
+
+from page.browser import chromium, missing
+
+if reason := missing():
+    pytest.skip(reason, allow_module_level=True)
+
+from playwright.sync_api import expect
+
+AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
+ADVICE = "Buy 5 more cad. 13 mesh are idle."
+COUNTED_MS = 90_000
+PHONE = {"viewport": {"width": 390, "height": 800}, "color_scheme": "dark"}
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def pool(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("use") / "pool"
+    running = server_with(directory, year(), changed="support.gated_counting")
+    yield running
+    running.close()
+
+
+@pytest.fixture
+def look(browser, pool):
+    """Open the page; no script fails, and none breaks a rule of its content policy."""
+    contexts, wrong = [], []
+
+    def look(view="#/use", at=pool, token=None, **options):
+        contexts.append(browser.new_context(timezone_id="UTC", **options))
+        contexts[-1].add_init_script(
+            "if (location.protocol === 'http:' && !sessionStorage.length)"
+            f" sessionStorage.setItem('licraft-token', '{token or at.admin}')"
+        )
+        page = contexts[-1].new_page()
+        page.set_default_timeout(COUNTED_MS)
+        page.on("pageerror", lambda error: wrong.append(str(error)))
+        page.on("console", lambda said: "Content Security" in said.text and wrong.append(said.text))
+        page.goto(f"{at.urls['alpha']}/{view}")
+        return page
+
+    yield look
+    for context in contexts:
+        context.close()
+    assert wrong == []
+
+
+def says(page, headline):
+    expect(page.locator(".use h1")).to_have_text(headline, timeout=COUNTED_MS)
+
+
+def rows(page, name, count):
+    """The texts in the cells of a table, once it has so many rows."""
+    found = page.get_by_role("region", name=name).locator("tbody tr")
+    expect(found).to_have_count(count, timeout=COUNTED_MS)
+    return found.evaluate_all("rows => rows.map(row => [...row.cells].map(c => c.textContent))")
+
+
+def sheets(page):
+    """The number of sheets that the page takes on the paper with the least height."""
+    margin = dict.fromkeys(("top", "right", "bottom", "left"), "0.5in")
+    return len(re.findall(rb"/Type\s*/Page\b", page.pdf(format="Letter", margin=margin)))
+
+
+def violations(page):
+    assert page.evaluate("document.documentElement.scrollWidth - innerWidth") <= 0
+    page.evaluate(AXE.read_text(encoding="utf-8") + ";null")
+    found = page.evaluate("axe.run('.use').then(result => result.violations)")
+    return [(fault["id"], fault["nodes"][0]["html"]) for fault in found]
+
+
+def test_the_boss_gets_an_answer_and_hands_it_on(look):
+    page = look("#/")
+    page.get_by_role("link", name="Use", exact=True).wait_for()
+    loaded = (
+        "performance.getEntriesByType('resource').filter(r => /\\/use[.-]/.test(r.name)).length"
+    )
+    assert page.evaluate(loaded) == 0
+    page.get_by_role("link", name="Use", exact=True).click()
+    says(page, ADVICE)
+    page.get_by_role("link", name="12 months").press("Enter")
+    chart = page.get_by_role("img", name="cad, by month")
+    assert re.search(r"Jan\s*20\d\d", chart.text_content())
+    assert chart.locator(".scale").all_text_contents() == ["0", "5", "10", "15", "20", "25"]
+    assert [row[:4] + row[5:] for row in rows(page, "Features", 3)] == [
+        ["cad", "20", "25", "25", "buy 5"],
+        ["mesh", "40", "27", "27", "13 idle"],
+        ["sim", "6", "6", "6", "enough"],
+    ]
+    page.get_by_role("button", name="Paid for").press("Enter")
+    page.get_by_role("link", name="mesh").press("Enter")
+    expect(page.get_by_role("heading", name="mesh", exact=True)).to_be_focused(timeout=COUNTED_MS)
+    assert violations(page) == []
+
+    colleague = look("#" + page.url.partition("#")[2], **PHONE)
+    colleague.get_by_role("img", name="mesh, by month").wait_for()
+    assert [row[0] for row in rows(colleague, "Features", 3)] == ["mesh", "cad", "sim"]
+    assert violations(colleague) == []
+    colleague.emulate_media(media="print")
+    printed = colleague.locator("body").inner_text()
+    assert printed.startswith("acme: use of licenses")
+    assert f"{today():%b}" in printed.partition("Counted by alpha on")[2]
+    assert not any(word in printed for word in ("Copy link", "Save as CSV", "Sign out"))
+    assert colleague.locator(".use h1").evaluate("h => getComputedStyle(h).color") == "rgb(0, 0, 0)"
+    colleague.emulate_media(media="null")
+    assert sheets(colleague) == 1
+
+
+def test_yesterday_has_who_was_denied_and_why_also_as_csv(look):
+    page = look("#/use?span=yesterday")
+    says(page, "8 requests were denied.")
+    carl, *_, odd = rows(page, "Denied yesterday", 6)
+    why = "The policy excludes this user" + "sim: line 4 of the policy denies it to carl"
+    assert carl == ["carl lap7", "sim", why, "3", "10:00 to 14:00"]
+    assert (odd[0], page.evaluate("window.hit")) == (f"{FORMULA} ws24", None)
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Save as CSV: Denied").click()
+    assert download.value.suggested_filename == f"license-denials-{today() - timedelta(1)}.csv"
+    with Path(download.value.path()).open(encoding="utf-8-sig", newline="") as file:
+        saved = list(csv.DictReader(file))
+    assert (saved[0]["feature"], saved[-1]["user"]) == ("sim", f"'{FORMULA}")
+
+
+def test_it_says_when_figures_are_being_counted_cover_less_or_are_missing(look, pool):
+    gate = pool.directory / "data" / "alpha" / "gate"
+    gate.touch()
+    try:
+        page = look(f"#/use?first={today() - timedelta(400)}&last={today() - timedelta(363)}")
+        says(page, "The figures are being counted.")
+        expect(page.get_by_role("progressbar")).to_have_attribute(
+            "value", "0.4", timeout=COUNTED_MS
+        )
+    finally:
+        gate.unlink()
+    page.get_by_text("nothing is known of the time before").wait_for()
+    says(page, "Less than a week is known: too little to say how many seats are enough.")
+    page.get_by_label("to", exact=True).fill(str(today() - timedelta(390)))
+    page.get_by_role("button", name="Show", exact=True).click()
+    says(page, "There are no figures for this time.")
+    page.get_by_label("From").fill(str(today()))
+    page.get_by_role("button", name="Show", exact=True).click()
+    says(page, "The figures are missing.")
+    page.get_by_text("or a day before").wait_for()
+
+
+def test_it_asks_for_a_better_token_and_goes_on_after_a_gap_in_the_network(look, pool):
+    page = look(token=pool.client)
+    says(page, "These figures are for administrators.")
+    page.route("**/v1/usage/report*", lambda route: route.abort())
+    page.locator(".use").get_by_role("button", name="Sign in").click()
+    page.get_by_label("Access token").fill(pool.admin)
+    page.keyboard.press("Enter")
+    says(page, "The figures have not come yet.")
+    page.unroute("**/v1/usage/report*")
+    says(page, ADVICE)
+
+
+@pytest.mark.long
+def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, tmp_path):
+    many = {f"com.example.suite.simulation.nonlinear.solver-{n}": 1500 for n in range(1997)}
+    time = f"{today() - timedelta(1)}T20:00:00Z"
+    text = "usage-000007-2026-03-01.jsonl.gz cannot be read: it is damaged"
+    gap = {"id": "", "time": time, "server": "alpha", "kind": "missed", "text": text}
+    denied = {**gap, "kind": "denied", "feature": "cad", "count": 1, "reason": "excluded"}
+    more = [*[gap] * 5, *({**denied, "client": {"user": f"somebody{n}"}} for n in range(1200))]
+    lines = [*year(200), *(json.dumps(event, separators=",:").encode() for event in more)]
+    pool = server_with(tmp_path / "pool", lines, SEATS | many)
+    try:
+        page = look("#/use?span=12m", at=pool)
+        says(page, re.compile(r"Buy 5 more cad. 1,500 com.* and seats of 1,997 other features"))
+        page.get_by_text("The log has 3 more gaps.").wait_for()
+        page.get_by_text("206 of them are not listed").wait_for()
+        page.get_by_role("button", name="Show all 2,000 features").click()
+        assert rows(page, "Features", 2000)[-1][0] == "sim"
+        assert sheets(page) == 1
+        page.get_by_label("Find a feature", exact=True).fill("Solver-199")
+        rows(page, "Features", 8)
+        page.get_by_label("Find a feature", exact=True).fill("")
+        page.get_by_role("link", name="Yesterday").click()
+        says(page, "1,208 requests were denied.")
+        assert sheets(page) == 1
+    finally:
+        pool.close()
