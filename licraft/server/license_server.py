@@ -322,7 +322,7 @@ class LicenseServer:
         )
         self.check = checks.check
         self.usage = self._usage_log.read
-        self._use_reports = UseReports(here, views, offline.listed, events)
+        self._use_reports = UseReports(here, views, offline.listed, events, self._usage_log)
         self.usage_report = self._use_reports.report
         grants.announce = queue.announce
         self.queue = queue.show

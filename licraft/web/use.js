@@ -12,6 +12,8 @@ import { byUrgency, days, headline, isShort } from "./use-words.js";
 import { count, dated, sentence } from "./words.js";
 
 const SPANS = { "30d": "30 days", "12m": "12 months", yesterday: "Yesterday" };
+/** More lines about the usage log would not fit on the sheet. */
+const NOTES = 3;
 
 await new Promise((done) => {
   const href = new URL("use.css", import.meta.url);
@@ -130,10 +132,12 @@ function Meanwhile({ counting, fault, passes, again }) {
 function About({ sheet }) {
   const form = { dateStyle: "medium", timeStyle: "short" };
   const counted = new Date(sheet.time).toLocaleString("en-GB", form);
+  const { notes } = sheet;
+  const more = notes.length > NOTES ? notes.length - NOTES + 1 : 0;
+  const lines = more ? [...notes.slice(0, -more), `the log has ${more} more gaps`] : notes;
   return html`<p><b>${days(sheet)}</b>, time zone ${sheet.zone}. Counted by ${sheet.server} on ${counted}.</p>
     <ul>
-      ${sheet.notes.slice(0, 3).map((note) => html`<li class="wait">${sentence(note)}.</li>`)}
-      ${sheet.notes.length > 3 && html`<li class="wait">The log has ${count(sheet.notes.length - 3, "more gap")}.</li>`}
+      ${lines.map((line) => html`<li class="wait">${line.replace(/^(the|up) /, sentence)}.</li>`)}
     </ul>`;
 }
 

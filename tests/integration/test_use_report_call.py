@@ -171,6 +171,15 @@ def test_bought_seats_count_at_once_and_are_not_called_idle(pool):
     assert sim["wanted_steps"][-1] == 2, "seats that are held count before the log has them"
 
 
+def test_a_report_says_that_the_log_is_not_written(pool):
+    (file,) = (pool.directory / "data" / "alpha" / "usage").iterdir()
+    file.unlink()
+    file.mkdir()
+    assert pool.checkout("alpha", "mesh").status == 201
+    wait_for(lambda: "cannot be written" in str(pool.get("alpha", "/v1/pool").body), 30, "trouble")
+    assert report(pool, day(0))["notes"][0] == "the usage log cannot be written: Is a directory"
+
+
 def test_a_server_that_stops_ends_the_counting(pool, gate):
     assert ask(pool, day(30)).status == 202
     (pid,) = counting(gate)

@@ -183,7 +183,7 @@ def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, t
     try:
         page = look("#/use?span=12m", at=pool)
         says(page, re.compile(r"Buy 5 more cad. 1,500 com.* and seats of 1,997 other features"))
-        page.get_by_text("The log has 3 more gaps.").wait_for()
+        page.get_by_text("The log has 4 more gaps.").wait_for()
         page.get_by_text("206 of them are not listed").wait_for()
         page.get_by_role("button", name="Show all 2,000 features").click()
         assert rows(page, "Features", 2000)[-1][0] == "sim"

@@ -64,6 +64,8 @@ class Job(msgspec.Struct):
     offline: list[OfflineView]
     licenses: list[bytes]
     """The latest events about licenses: the log has them only some seconds later."""
+    trouble: list[str]
+    """The faults of the log, which may lack the latest events then."""
 
 
 def count(job: Job, tell: Callable[[float], None]) -> UseSheet:
@@ -74,6 +76,7 @@ def count(job: Job, tell: Callable[[float], None]) -> UseSheet:
     begin, end = midnight(days.first, zone), end_of(days.last, now, zone)
     zone_name = days.zone or now.tzname() or ""
     found = UseSheet(job.server, iso(job.now_s), zone_name, str(days.first), str(days.last), [])
+    found.notes += job.trouble
     earliest = next(LogLines().read([between(folder, "", "")]), None)
     if earliest is None:
         found.notes.append(f"{job.server} has no usage log yet")

@@ -30,6 +30,7 @@ from licraft.server.administration import use_counting
 from licraft.server.administration.use_counting import Days, Job
 from licraft.server.administration.views import Views
 from licraft.server.events.stream import Events, Told
+from licraft.server.events.usage_log import UsageLog
 from licraft.server.log.here import Here
 from licraft.wire import AuthorizationList, Problem
 
@@ -95,11 +96,17 @@ class UseReports:
     """The usage reports of one server."""
 
     def __init__(
-        self, here: Here, views: Views, offline: Callable[[], OfflineList], events: Events
+        self,
+        here: Here,
+        views: Views,
+        offline: Callable[[], OfflineList],
+        events: Events,
+        usage_log: UsageLog,
     ) -> None:
         self._here = here
         self._views = views
         self._offline = offline
+        self._usage_log = usage_log
         self._reports: dict[tuple[Days, int], _Report] = {}
         """By days and by the number of the license file, in the order in which they were asked."""
         self._turn = asyncio.Lock()
@@ -188,6 +195,7 @@ class UseReports:
             listed if isinstance(listed, AuthorizationList) else None,
             self._offline().seats,
             list(self._licenses),
+            self._usage_log.trouble,
         )
 
     def _failed(self, why: str) -> Problem:
