@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from licraft.api.access import Access
+from licraft.api.browsers import PREFLIGHT, Wishes, takes_gzip
 from licraft.api.calls import CLIENT_CALLS
 from licraft.api.encoding import problem_reply
 from licraft.api.endpoint import Endpoint, Later
@@ -41,12 +42,13 @@ class Asked:
     address: str
     repeated: bool
     """Whether the same head always means the same call, by anybody."""
+    wishes: Wishes
 
     def answer(self, body: bytes) -> Reply | Later:
         """Answer the call; to be called in a context of its own."""
         self.endpoint.note_requester(self.authorization, self.user, self.address)
         CALLER.set(self.address)
-        return self.endpoint.answer(body, self.parameters, self.query)
+        return self.wishes.fitted(self.endpoint.answer(body, self.parameters, self.query))
 
 
 class App:
@@ -80,6 +82,21 @@ class App:
 
     def take(self, request: Request, peer: str) -> Asked | Reply:
         """Take a request from `peer` by its head: the call that it makes, or already the reply."""
+        headers = request.headers
+        origin = headers.get(b"origin", b"")
+        if origin and origin.decode("latin-1") in self._page.origins():
+            # The page of a server of this pool is no other website.
+            del headers[b"origin"]
+            headers.pop(b"sec-fetch-site", None)
+        else:
+            origin = b""
+        wishes = Wishes(takes_gzip(headers.get(b"accept-encoding", b"")), origin)
+        if origin and request.method == "OPTIONS":
+            return wishes.named(PREFLIGHT)
+        taken = self._take(request, peer, wishes)
+        return wishes.named(taken) if isinstance(taken, Reply) else taken
+
+    def _take(self, request: Request, peer: str, wishes: Wishes) -> Asked | Reply:
         if self._own_machine is not None:
             refused = self._own_machine.refusal(request.method, request.headers, peer)
             if refused is not None:
@@ -93,7 +110,7 @@ class App:
         endpoint = methods.get(request.method)
         if endpoint is None:
             return _not_allowed(request, methods)
-        return self._allow(endpoint, parameters, request, peer)
+        return self._allow(endpoint, parameters, request, peer, wishes)
 
     def _find(self, path: str) -> tuple[_Methods | None, dict[str, str]]:
         methods = self._paths.get(path)
@@ -105,7 +122,12 @@ class App:
         return None, {}
 
     def _allow(
-        self, endpoint: Endpoint, parameters: dict[str, str], request: Request, peer: str
+        self,
+        endpoint: Endpoint,
+        parameters: dict[str, str],
+        request: Request,
+        peer: str,
+        wishes: Wishes,
     ) -> Asked | Reply:
         call, headers = endpoint.call, request.headers
         authorization = headers.get(b"authorization")
@@ -129,7 +151,8 @@ class App:
             authorization,
             headers.get(_USER_HEADER, b""),
             client_address(peer, headers.items(), self._proxies),
-            repeated=call in CLIENT_CALLS and not request.query and not forwarded,
+            repeated=call in CLIENT_CALLS and not (request.query or forwarded or wishes.origin),
+            wishes=Wishes(origin=wishes.origin) if call in CLIENT_CALLS else wishes,
         )
 
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from licraft.api.browsers import takes_gzip
 from licraft.api.replies import Header, Reply
 
 _FOLDER = Path(__file__).parent.parent / "web"
@@ -33,6 +34,7 @@ _MEDIA = {
 }
 
 _ORIGIN = re.compile(r"https?://[A-Za-z0-9.:\[\]-]+(?=/|$)")
+_USUAL_PORT = re.compile(r"(http://.*):80$|(https://.*):443$")
 
 _PART = re.compile(r"/web/(?P<digest>[^/]+)/(?P<name>.*)")
 
@@ -99,14 +101,18 @@ class Page:
             return _reply(headers, found, _KEPT)
         return None
 
+    def origins(self) -> set[str]:
+        """The origins of the pool's servers, as browsers write them."""
+        found = (match[0].lower() for url in self._servers() if (match := _ORIGIN.match(url)))
+        return {_USUAL_PORT.sub(r"\1\2", origin) for origin in found}
+
     def _page_headers(self) -> dict[str, str]:
-        origins = (found[0] for url in self._servers() if (found := _ORIGIN.match(url)))
         policy = {
             "default-src": "'none'",
             "script-src": "'self'",
             "style-src": "'self'",
             "img-src": "'self'",
-            "connect-src": " ".join(["'self'", *sorted(set(origins))]),
+            "connect-src": " ".join(["'self'", *sorted(self.origins())]),
             "base-uri": "'none'",
             "form-action": "'none'",
             "frame-ancestors": "'none'",
@@ -133,7 +139,7 @@ def _reply(asked: Mapping[bytes, bytes], file: _File | None, headers: dict[str, 
     headers = {**_ALWAYS, **headers, "ETag": file.tag}
     if file.tag.encode() in asked.get(b"if-none-match", b""):
         return Reply(304, b"", b"", _fields(headers))
-    if b"gzip" in asked.get(b"accept-encoding", b""):
+    if takes_gzip(asked.get(b"accept-encoding", b"")):
         return Reply(200, file.zipped, file.media, _fields({**headers, "Content-Encoding": "gzip"}))
     return Reply(200, file.body, file.media, _fields(headers))
 

@@ -1,0 +1,103 @@
+"""Fits answers to a browser: compressed, and readable for the page of another server of the pool.
+
+A page whose own server is silent asks the others, with the same token. Browsers allow that if the
+answers name the page's origin (WHATWG Fetch, "CORS protocol").
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+import re
+import zlib
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from licraft.api.endpoint import Later
+from licraft.api.replies import Header, Reply
+
+_LEAST_BYTES = 1024
+_AT_ONCE_BYTES = 16 * 1024
+"""Larger bodies are compressed in a thread: checkouts do not wait for them."""
+_LEVEL = 6
+_GZIP = re.compile(rb"(?:^|,)\s*gzip\s*(?:;\s*q=(?:1|0\.0*[1-9])[0-9.]*\s*)?(?:,|$)", re.IGNORECASE)
+_GZIPPED = ((b"content-encoding", b"gzip"), (b"vary", b"Accept-Encoding"))
+_EVENTS = b"text/event-stream"
+
+PREFLIGHT = Reply(
+    204,
+    b"",
+    b"",
+    (
+        (b"access-control-allow-methods", b"GET, POST, PUT, DELETE"),
+        (
+            b"access-control-allow-headers",
+            b"Authorization, Content-Type, If-None-Match, Last-Event-ID, Licraft-User",
+        ),
+        (b"access-control-max-age", b"600"),
+    ),
+)
+"""The answer to a browser that asks whether the page of another server may make a call."""
+
+
+def takes_gzip(accept_encoding: bytes) -> bool:
+    """Whether this header accepts gzip (RFC 9110, section 12.5.3)."""
+    return _GZIP.search(accept_encoding) is not None
+
+
+@dataclass(frozen=True, slots=True)
+class Wishes:
+    """The form in which a caller wants answers; `origin` is that of another server's page."""
+
+    gzip: bool = False
+    origin: bytes = b""
+
+    def named(self, answer: Reply) -> Reply:
+        """The same answer, which the page at `origin` may read."""
+        if not self.origin:
+            return answer
+        return _with(
+            answer,
+            (b"access-control-allow-origin", self.origin),
+            (b"access-control-expose-headers", b"Date, Retry-After"),
+            (b"vary", b"Origin"),
+        )
+
+    def fitted(self, answer: Reply | Later) -> Reply | Later:
+        """The answer as it is wanted; later if it is large."""
+        if not (self.gzip or self.origin):
+            return answer
+        if isinstance(answer, Reply) and not self._takes_long(answer):
+            return self._packed(answer)
+        return self._later(answer)
+
+    def _takes_long(self, answer: Reply) -> bool:
+        return self.gzip and len(answer.body) > _AT_ONCE_BYTES
+
+    async def _later(self, answer: Reply | Later) -> Reply:
+        done = answer if isinstance(answer, Reply) else await answer
+        if self._takes_long(done):
+            return await asyncio.to_thread(self._packed, done)
+        return self._packed(done)
+
+    def _packed(self, answer: Reply) -> Reply:
+        if self.gzip and answer.more is not None and answer.media != _EVENTS:
+            answer = _with(replace(answer, more=_parts(answer.more)), *_GZIPPED)
+        elif self.gzip and len(answer.body) >= _LEAST_BYTES:
+            body = gzip.compress(answer.body, _LEVEL, mtime=0)
+            answer = _with(replace(answer, body=body), *_GZIPPED)
+        return self.named(answer)
+
+
+def _with(answer: Reply, *more: Header) -> Reply:
+    return replace(answer, extra=(*answer.extra, *more))
+
+
+async def _parts(parts: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Compress an answer that is sent in parts."""
+    packer = zlib.compressobj(_LEVEL, wbits=zlib.MAX_WBITS + 16)  # 16 more: in the form of gzip
+    async for part in parts:
+        yield await asyncio.to_thread(packer.compress, part)
+    yield packer.flush()
