@@ -1,4 +1,4 @@
-"""The bodies of calls about a whole pool: its settings, and the usage log of a lost one."""
+"""The bodies of calls about a whole pool: its settings, its audit, the usage log of a lost one."""
 
 from __future__ import annotations
 
@@ -7,16 +7,25 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 MAX_TTL_S = 7 * 86400.0
+MAX_CONTACT = 200
+
+_Contact = Annotated[str, Meta(max_length=MAX_CONTACT)]
+_Feature = Annotated[str, Meta(min_length=1, max_length=128)]
 
 
 class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """`PUT /v1/pool`: settings to change; those that are left out stay.
 
-    People see the pool as `shown_as`, or by its own name if that is empty.
+    People see the pool as `shown_as`, or by its own name if that is empty. They are told to ask
+    `contact`, or for some features those in `contacts`; an empty text removes one.
     """
 
     ttl: Annotated[float, Meta(gt=0, le=MAX_TTL_S)] | None = None
     shown_as: Annotated[str, Meta(max_length=64)] | None = None
+    contact: _Contact | None = None
+    contacts: Annotated[dict[_Feature, _Contact], Meta(max_length=100)] | None = None
+    public: bool | None = None
+    public_names: bool | None = None
 
 
 class SavedUsage(Struct, forbid_unknown_fields=True):
@@ -24,3 +33,35 @@ class SavedUsage(Struct, forbid_unknown_fields=True):
 
     part: Annotated[int, Meta(ge=0)]
     lines: str
+
+
+class AskNote(Struct, frozen=True):
+    """A colleague asks for the seats. Several heartbeats may bring it: show each `id` once."""
+
+    id: str
+    by: str
+    note: str
+
+
+class AuditLine(Struct, frozen=True):
+    """One change by an administrator, as `core.audit` records it; `time` is the pool's clock."""
+
+    number: int
+    index: int
+    time: str
+    who: str
+    where: str
+    what: str
+    before: str
+    after: str
+    outcome: str
+    previous: str
+    sha256: str
+
+
+class AuditView(Struct):
+    """`GET /v1/audit`: the number of records, the last one's hash, and the records asked for."""
+
+    count: int
+    sha256: str
+    records: list[AuditLine]

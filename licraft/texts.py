@@ -191,3 +191,8 @@ def _unquoted(text: str) -> str:
         elif mark == ">":
             break
     return "\n".join(lines)
+
+
+def one_line(text: str) -> str:
+    """A person's text as one line that any terminal or log can show."""
+    return " ".join("".join(c if c.isprintable() else " " for c in text).split())

@@ -11,6 +11,9 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from licraft.pool_bodies import AskNote
+from licraft.pool_bodies import AuditLine as AuditLine
+from licraft.pool_bodies import AuditView as AuditView
 from licraft.proof_texts import Proof as Proof
 from licraft.proof_texts import proof_text as proof_text
 
@@ -168,6 +171,7 @@ class HeartbeatResult(Struct, omit_defaults=True):
     retry_after: float | None = None
     down_index: int | None = None
     code: str | None = None
+    ask: AskNote | None = None
 
 
 HEARTBEAT_STATUSES = ("renewed", "adopted", "converted", "pending", "confirm", "lost")
@@ -229,6 +233,7 @@ class ServerView(Struct, omit_defaults=True):
     in_use: int
     allocated: int
     peer: str = ""
+    heard: bool = True
 
 
 class LicenseView(Struct):
@@ -259,6 +264,10 @@ class PoolView(Struct):
     ttl: float = 0.0
     shown_as: str = ""
     advice: list[str] = []
+    contact: str = ""  # whom to ask, unless `contacts` has the feature
+    contacts: dict[str, str] = {}
+    public: bool = False
+    public_names: bool = False
 
 
 class OpenBorrow(Struct):
@@ -563,30 +572,6 @@ class LeaderAnswer(Struct):
     leader: str
     term: int
     index: int
-
-
-class AuditLine(Struct, frozen=True):
-    """One change by an administrator, as `core.audit` records it; `time` is the pool's clock."""
-
-    number: int
-    index: int
-    time: str
-    who: str
-    where: str
-    what: str
-    before: str
-    after: str
-    outcome: str
-    previous: str
-    sha256: str
-
-
-class AuditView(Struct):
-    """`GET /v1/audit`: the number of records, the last one's hash, and the records asked for."""
-
-    count: int
-    sha256: str
-    records: list[AuditLine]
 
 
 class Readiness(Struct):

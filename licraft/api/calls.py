@@ -15,6 +15,7 @@ from msgspec import Meta, Raw, Struct, json
 from licraft.api.access import Access
 from licraft.api.booking_calls import BOOKING_CALLS
 from licraft.api.call import Ask, Call, Parameter
+from licraft.api.desk_calls import DESK_CALLS
 from licraft.api.metrics import metrics_text
 from licraft.api.offline_calls import OFFLINE_CALLS
 from licraft.api.pool_calls import POOL_CALLS
@@ -585,5 +586,5 @@ _CHANGES = (
     ),
 )
 
-_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *POOL_CALLS, *REPORT_CALLS)
+_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *DESK_CALLS, *POOL_CALLS, *REPORT_CALLS)
 CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES)

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from licraft import __version__, wire
-from licraft.api import booking_calls, offline_calls, pool_calls, report_calls
+from licraft.api import booking_calls, desk_calls, offline_calls, pool_calls, report_calls
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
 from licraft.api.calls import CALLS, CLIENT_CALLS, Health
@@ -22,7 +22,13 @@ from licraft.core.outcomes import Code
 from licraft.wire import PROBLEM_TYPE
 
 _REF = "#/components/schemas/{name}"
-_BODIES = ("licraft.wire", "licraft.monitoring", "licraft.offline", "licraft.api")
+_BODIES = (
+    "licraft.wire",
+    "licraft.monitoring",
+    "licraft.offline",
+    "licraft.pool_bodies",
+    "licraft.api",
+)
 
 _SERVERS = {
     "version": 12,
@@ -230,6 +236,7 @@ EXAMPLES: dict[str, Any] = {
     "ServerRequest": {"name": "delta", "api": "http://delta:7700", "peer": "delta:7800"},
     "ServerAnswer": {"name": "delta", "state": "joining", "index": 814},
     "Health": {"alive": True},
+    **desk_calls.EXAMPLES,
     **offline_calls.EXAMPLES,
     **booking_calls.EXAMPLES,
     **pool_calls.EXAMPLES,

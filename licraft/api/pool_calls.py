@@ -1,31 +1,52 @@
-"""The calls about a pool as a whole: its settings, its clock, and its saved state."""
+"""The calls about a pool as a whole: its settings, its clock, its changes, its saved state."""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from licraft.api.access import Access
-from licraft.api.call import Call
+from licraft.api.call import Call, Parameter
 from licraft.core.outcomes import Code
+from licraft.monitoring.feature_changes import FeatureChanges
 from licraft.pool_bodies import PoolSettings, SavedUsage
-from licraft.wire import ClockAnswer, PoolView, SavedPool
+from licraft.wire import ClockAnswer, PoolView, SavedPool, ShortText
 
 _NOT_COMMITTED = {
     429: (Code.OVERLOADED,),
     503: (Code.NO_QUORUM, Code.DRAINING, Code.OUTCOME_UNKNOWN),
 }
 
+_Index = Annotated[str, Meta(pattern=r"^[0-9]{1,15}$(?!\n)")]
+
 POOL_CALLS = (
+    Call(
+        name="feature_changes",
+        method="GET",
+        path="/v1/feature-changes",
+        access=Access.ANY,
+        summary="The features that have changed since an earlier answer",
+        ask=lambda server, _, parameters: server.followed_features.since(
+            parameters.get("since", ""), int(parameters.get("index", "0"))
+        ),
+        answers={200: FeatureChanges},
+        problems={503: (Code.NO_QUORUM,)},
+        parameters=(
+            Parameter("since", "query", ShortText, "The last `cursor`", "alpha.1797854400.125.17"),
+            Parameter("index", "query", _Index, "Know the log up to this `index` first", "812"),
+        ),
+    ),
     Call(
         name="set_pool",
         method="PUT",
         path="/v1/pool",
         access=Access.ADMIN,
-        summary="Change the pool's ttl, or the name that people see; safe to repeat",
+        summary="Change the pool's ttl, its name, whom to ask, or what is public; safe to repeat",
         ask=lambda server, body, _: server.set_pool(body),
         request=PoolSettings,
         answers={200: PoolView},
-        problems={409: (Code.INVALID_REQUEST,), **_NOT_COMMITTED},
+        problems={404: (Code.UNKNOWN_FEATURE,), 409: (Code.INVALID_REQUEST,), **_NOT_COMMITTED},
     ),
     Call(
         name="set_clock",
@@ -73,6 +94,13 @@ POOL_CALLS = (
 
 EXAMPLES: dict[str, Any] = {
     "PoolSettings": {"ttl": 600.0, "shown_as": "Acme Robotics"},
+    "FeatureChanges": {
+        "cursor": "alpha.1797854400.125.17",
+        "whole": False,
+        "features": [],
+        "gone": ["mesh"],
+        "index": 812,
+    },
     "SavedUsage": {"part": 0, "lines": ""},
     "SavedPool": {"pool": "acme", "time": "2026-11-21T12:00:00Z", "state": "..."},
 }

@@ -25,6 +25,7 @@ COMMANDS = {
     "check": "Tell each trouble of the pool once, for timers and monitoring.",
     "top": "Watch the pool live.",
     "why": "Say whether seats could be had now, and if not, why.",
+    "ask": "Ask a colleague for a seat.",
     "free": "Print how many seats could be had now, for scripts.",
     "features": "Show the seats of every feature.",
     "servers": "List the license servers.",

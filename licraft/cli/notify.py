@@ -12,7 +12,7 @@ from licraft.cli.common.failures import DENIED, OK, NotPossible
 from licraft.cli.common.output import printable
 from licraft.clock import iso
 from licraft.configuration.loading import load_settings
-from licraft.machine.notifying import Channel, Mail, Message, Webhook, told
+from licraft.machine.notifying import Channel, described, told, trial
 from licraft.server.lifecycle import channels_of
 
 
@@ -36,14 +36,7 @@ def notify(config: Path) -> int:
     channels = channels_of(settings.notify)
     if not channels:
         raise NotPossible(f"{config}: `notify` names nobody: docs/operations.rst shows how")
-    now_s = time.time()
-    message = Message(
-        f"{settings.pool}.test.{now_s:.0f}",
-        settings.pool,
-        settings.server,
-        "this is a test: so you will be told of trouble",
-        iso(now_s),
-    )
+    message = trial(settings.pool, settings.server, iso(time.time()))
     faults = 0
     for channel in channels:
         fault = told(channel, message)
@@ -53,6 +46,5 @@ def notify(config: Path) -> int:
 
 
 def _name(channel: Channel) -> str:
-    if isinstance(channel, Mail):
-        return f"mail to {', '.join(channel.to)}"
-    return "webhook" if isinstance(channel, Webhook) else "command"
+    kind, to = described(channel)
+    return f"mail to {to}" if kind == "mail" else kind

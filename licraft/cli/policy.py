@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from difflib import unified_diff
 from typing import TYPE_CHECKING
@@ -16,14 +15,13 @@ from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import listed, print_json, print_table, printable, say
 from licraft.cli.common.types import Count
 from licraft.errors import TextError
-from licraft.people import one_machine, one_user
 from licraft.wire import MAX_POLICY_CHARS
 
 if TYPE_CHECKING:
     from licraft.client import Client
-    from licraft.policies.effects import Holder
+    from licraft.monitoring.policy_preview import PolicyPreview
     from licraft.policies.imported import ImportedLine
-    from licraft.policies.policy import Fault, Policy
+    from licraft.policies.policy import Policy
 
 _SHOWN = 5
 
@@ -82,27 +80,15 @@ def check(pool: PoolOptions, file: str) -> int:
     \b
     licraft policy check policy.yaml
     """
-    from licraft.policies.effects import effects
-
     _, read = _read(file)
     with pool.client() as client:
-        found, holders, missing = _look(client, read)
+        found = _try(client, read)
     if pool.as_json:
-        print_json(
-            {
-                "number": read.number,
-                "doubts": [{"line": doubt.line, "detail": doubt.detail} for doubt in found],
-                "missing": missing,
-                "rules": [
-                    {"line": rule.line, "rule": str(rule), "refused": _names(refused)}
-                    for rule, refused in effects(read, holders, datetime.now(UTC))
-                ],
-            }
-        )
+        print_json(found)
     else:
-        _print_effects(read, holders, missing)
+        _print_effects(found)
         _print_doubts(file, found)
-    return DENIED if found else OK
+    return DENIED if found.doubts else OK
 
 
 @policy.command()
@@ -120,10 +106,10 @@ def install(pool: PoolOptions, file: str, anyway: bool) -> None:
     """
     text, read = _read(file)
     with pool.client() as client:
-        found, holders, missing = _look(client, read)
+        found = _try(client, read)
         if not pool.as_json:
-            _print_effects(read, holders, missing)
-        if found and not anyway:
+            _print_effects(found)
+        if found.doubts and not anyway:
             _print_doubts(file, found)
             raise NotPossible("nothing was installed; --anyway installs it all the same")
         installed = client.install_policy(text, anyway=anyway)
@@ -228,64 +214,37 @@ def _read(file: str) -> tuple[str, Policy]:
     return text, read_policy(text, shown(file))
 
 
-def _look(client: Client, read: Policy) -> tuple[list[Fault], list[Holder], list[str]]:
-    """Compare a policy with the pool.
-
-    Returns its likely mistakes, the holders of seats, and the holders that the pool did not tell.
-    """
-    from licraft.policies.doubts import doubts
-    from licraft.policies.effects import Holder
-    from licraft.policies.who import Person
+def _try(client: Client, read: Policy) -> PolicyPreview:
+    """Try a policy here: that needs no administrator's token, and works with every release."""
+    from licraft.policies.preview import preview
 
     features = client.features()
     lists = {"": client.authorizations()}
     if lists[""].truncated:
         used = [view.feature for view in features if view.in_use]
         lists = {feature: client.authorizations(feature) for feature in used}
-    holders = [
-        Holder(
-            each.feature,
-            Person(each.client.user, each.client.host, app=each.client.app),
-            each.count,
-        )
-        for found in lists.values()
-        for each in found.authorizations
-    ]
-    silent = {name for found in lists.values() for name, at in found.as_of.items() if at is None}
-    missing = [f"those at {name}" for name in sorted(silent)]
-    missing += [f"some of {feature}" for feature, found in lists.items() if found.truncated]
-    return list(doubts(read, {view.feature: view.entitled for view in features})), holders, missing
+    return preview(read, features, lists, datetime.now(UTC))
 
 
-def _names(holders: Sequence[Holder]) -> list[str]:
-    users = one_user({holder.person.user for holder in holders if holder.person.user})
-    hosts = one_machine({holder.person.host for holder in holders if not holder.person.user})
-    return sorted({*users.values(), *hosts.values()})
-
-
-def _print_effects(read: Policy, holders: Sequence[Holder], missing: Sequence[str]) -> None:
-    from licraft.policies.effects import effects
-
-    if not read.rules:
+def _print_effects(found: PolicyPreview) -> None:
+    if not found.rules:
         click.echo("no rules: everybody may use every feature")
         return
-    rows = [
-        (rule.line, str(rule), listed(_names(refused), _SHOWN) if refused else "-")
-        for rule, refused in effects(read, holders, datetime.now(UTC))
-    ]
     print_table(
         {
-            "LINE": lambda row: row[0],
-            "RULE": lambda row: row[1],
-            "HOLDERS IT WOULD REFUSE": lambda row: row[2],
+            "LINE": lambda each: each.line,
+            "RULE": lambda each: each.rule,
+            "HOLDERS IT WOULD REFUSE": lambda each: (
+                listed(each.refused, _SHOWN) if each.refused else "-"
+            ),
         },
-        rows,
+        found.rules,
     )
     click.echo()
-    if missing:
-        say(f"this is a part of the effect: holders are missing, {listed(missing, _SHOWN)}")
+    if found.missing:
+        say(f"this is a part of the effect: holders are missing, {listed(found.missing, _SHOWN)}")
 
 
-def _print_doubts(file: str, found: Sequence[Fault]) -> None:
-    for doubt in found:
-        say(f"{shown(file)}, {doubt}")
+def _print_doubts(file: str, found: PolicyPreview) -> None:
+    for doubt in found.doubts:
+        say(f"{shown(file)}, line {doubt.line}: {doubt.detail}")

@@ -1,6 +1,8 @@
-"""`licraft pool set`: changes the `ttl` of a running pool, or the name that people see."""
+"""`licraft pool set`: changes the settings of a running pool."""
 
 from __future__ import annotations
+
+from collections.abc import Iterator
 
 import click
 
@@ -9,6 +11,9 @@ from licraft.cli.common.output import printable
 from licraft.cli.common.types import Duration
 from licraft.pool_bodies import MAX_TTL_S
 from licraft.values import shown_duration
+from licraft.wire import PoolView
+
+_SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public_names")
 
 
 @click.command("set")
@@ -19,24 +24,61 @@ from licraft.values import shown_duration
     help="For how long programs may go on without an answer of a server.",
 )
 @click.option("--name", metavar="TEXT", help='The name that people see; "" for the pool\'s own.')
+@click.option("--contact", metavar="TEXT", help='Whom people can ask, in one line; "" for nobody.')
+@click.option("--feature", metavar="FEATURE", help="The contact is for this feature alone.")
+@click.option(
+    "--public",
+    type=click.Choice(["nothing", "seats", "names"]),
+    help="What everybody may see without a token: nothing, the seats, or also who has them.",
+)
 @pool_options
-def set_pool(pool: PoolOptions, ttl: float | None, name: str | None) -> None:
-    """Change the pool's ttl, or the name that people see (administrator).
+def set_pool(
+    pool: PoolOptions,
+    ttl: float | None,
+    name: str | None,
+    contact: str | None,
+    feature: str | None,
+    public: str | None,
+) -> None:
+    """Change ttl, name, whom to ask, or what is public (administrator).
 
     Programs get a new ttl with their next heartbeat, and keep their seats. With a long one they
     outlast a reboot of all servers; but the seats of a crashed program, and new seats after a loss
     of power, take as long to come. License codes stay bound to the pool's own name.
 
+    Denials, `licraft why` and the page name the contact. That of the whole pool is also shown to
+    people who have no token.
+
     \b
     licraft pool set --ttl 10m
-    licraft pool set --name "Acme Robotics"
+    licraft pool set --name "Acme Robotics" --public seats
+    licraft pool set --contact "the CAD team, cad@example.com" --feature cad
     """
-    if ttl is None and name is None:
-        raise click.UsageError("nothing to change: give --ttl or --name")
+    if feature is not None and contact is None:
+        raise click.UsageError("--feature says what --contact is for: give both")
+    if (ttl, name, contact, public) == (None, None, None, None):
+        raise click.UsageError("nothing to change: give --ttl, --name, --contact or --public")
     with pool.client() as client:
-        seen = client.set_pool(ttl=ttl, shown_as=name)
-    shown = f", shown as {printable(seen.shown_as)}," if seen.shown_as else ""
-    pool.print(
-        {"pool": seen.pool, "shown_as": seen.shown_as, "ttl": seen.ttl},
-        f"the pool {printable(seen.pool)}{shown} has a ttl of {shown_duration(seen.ttl)}",
-    )
+        seen = client.set_pool(
+            ttl=ttl,
+            shown_as=name,
+            contact=contact if feature is None else None,
+            contacts=None if feature is None else {feature: contact or ""},
+            public=None if public is None else public != "nothing",
+            public_names=None if public is None else public == "names",
+        )
+    settings = {key: getattr(seen, key) for key in _SETTINGS}
+    pool.print(settings, "\n".join(map(printable, _lines(seen))))
+
+
+def _lines(seen: PoolView) -> Iterator[str]:
+    """The settings in words."""
+    shown = f", shown as {seen.shown_as}," if seen.shown_as else ""
+    yield f"the pool {seen.pool}{shown} has a ttl of {shown_duration(seen.ttl)}"
+    if seen.contact:
+        yield f"whom to ask: {seen.contact}"
+    for feature, contact in sorted(seen.contacts.items()):
+        yield f"whom to ask about {feature}: {contact}"
+    if seen.public:
+        names = "and who has them" if seen.public_names else "without names"
+        yield f"everybody may see the seats, {names}"

@@ -106,6 +106,8 @@ def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:
             yield "Administrator", "a new license code: licraft license add-code CODE"
         case _ if check.help:
             yield "What would help", check.help
+    if check.contact and not check.granted:
+        yield "Whom to ask", check.contact
 
 
 def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[str, str]]:
@@ -128,6 +130,7 @@ def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[st
         longest = others[0]
         held = f"{seats(longest.count)} for {since(longest.granted_at)}"
         yield "Ask for one back", f"{longest.client.user} on {longest.client.host} has had {held}"
+        yield "Send a note", f"licraft ask {feature} --note TEXT"
     if check.in_service - check.in_use >= check.count and not check.waiting:
         yield "Administrator", f"licraft features {feature} shows where the unused seats are"
     elif check.holders:

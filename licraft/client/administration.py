@@ -29,6 +29,7 @@ from licraft.client.hints import BookingView, Concatenate, OfflineView, P
 from licraft.client.hints import OfflineSeat as OfflineSeat  # `get_type_hints` looks for it here.
 from licraft.client.paths import asking, at_index, path_of
 from licraft.errors import ClientError, InvalidRequest, NotAuthorized
+from licraft.monitoring.asks import Ask, AskList, AskRequest
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
 from licraft.monitoring.history import History
@@ -142,6 +143,16 @@ class AsyncPoolCalls(ABC):
         )
         return await self._request("GET", path, Check)
 
+    async def ask(self, checkout: str, note: str = "") -> Ask:
+        """Ask the holder of a checkout for its seats, in the name of this client's user."""
+        request = AskRequest(checkout, (self.info.user or "somebody")[:64], note)
+        return await self._change("POST", "/v1/asks", Ask, request)
+
+    async def asks(self, feature: str | None = None, user: str | None = None) -> list[Ask]:
+        """The asks for seats of the last 10 minutes, the newest first; `user` is the holder."""
+        path = asking("/v1/asks", feature=feature, user=user)
+        return (await self._request("GET", path, AskList)).asks
+
     async def denials(self, feature: str | None = None, user: str | None = None) -> list[PoolEvent]:
         """The latest denials of the whole pool, the newest first, each with its `reason`."""
         path = asking("/v1/denials", feature=feature, user=user)
@@ -250,9 +261,20 @@ class AsyncPoolCalls(ABC):
         """
         return await self._change("POST", "/v1/clock", ClockAnswer)
 
-    async def set_pool(self, *, ttl: float | None = None, shown_as: str | None = None) -> PoolView:
-        """Change the pool's `ttl`, in seconds, or the name that people see. Safe to repeat."""
-        return await self._change("PUT", "/v1/pool", PoolView, PoolSettings(ttl, shown_as))
+    async def set_pool(
+        self,
+        *,
+        ttl: float | None = None,
+        shown_as: str | None = None,
+        contact: str | None = None,
+        contacts: Mapping[str, str] | None = None,
+        public: bool | None = None,
+        public_names: bool | None = None,
+    ) -> PoolView:
+        """Change settings of the pool, as `licraft pool set` does. Safe to repeat."""
+        named = None if contacts is None else dict(contacts)
+        request = PoolSettings(ttl, shown_as, contact, named, public, public_names)
+        return await self._change("PUT", "/v1/pool", PoolView, request)
 
     async def lead(self, server: str) -> LeaderAnswer:
         """Make `server` the leader, and wait until it leads."""
@@ -443,6 +465,8 @@ class PoolCalls(ABC):
     feature = blocking(AsyncPoolCalls.feature)
     authorizations = blocking(AsyncPoolCalls.authorizations)
     check = blocking(AsyncPoolCalls.check)
+    ask = blocking(AsyncPoolCalls.ask)
+    asks = blocking(AsyncPoolCalls.asks)
     denials = blocking(AsyncPoolCalls.denials)
     queue = blocking(AsyncPoolCalls.queue)
     history = blocking(AsyncPoolCalls.history)

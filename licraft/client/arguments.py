@@ -39,6 +39,11 @@ def _unfit(given: Mapping[str, object], name: str, expected: str) -> InvalidRequ
     return InvalidRequest(f"{name}: expected {expected}, found {given[name]!r}")
 
 
+def functions(*given: Callable[..., object] | None) -> Functions:
+    """Name the functions that hear of a seat."""
+    return dict(zip(("on_lost", "on_suspended", "on_resumed", "on_asked"), given))
+
+
 def check_callbacks(**given: object) -> None:
     """Raise InvalidRequest for an argument that should be called one day, and cannot be."""
     for name, callback in given.items():

@@ -19,7 +19,7 @@ from uuid import uuid4
 from msgspec.structs import replace
 
 from licraft.client.answers import Elsewhere, unavailable
-from licraft.client.arguments import check_callbacks, check_client, place_of_call
+from licraft.client.arguments import check_callbacks, check_client, functions, place_of_call
 from licraft.client.async_seats import AsyncSeat, AsyncSeats, Checkout
 from licraft.client.checkout import Granter, Wish, checkout_request, checkouts_request, wanted
 from licraft.client.clock import Clock, SteadyClock, boottime
@@ -135,13 +135,14 @@ class AsyncClient(AsyncOfflineCalls):
         on_resumed: Callable[[AsyncSeat], object] | None = None,
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
+        on_asked: Callable[[AsyncSeat, str, str], object] | None = None,
     ) -> Checkout[AsyncSeat]:
         """Take seats of a feature: `await` it for an `AsyncSeat`, or use it with `async with`.
 
         The arguments and the errors are those of `Client.checkout`. The functions are called on the
         event loop, and may be coroutine functions.
         """
-        heard = {"on_lost": on_lost, "on_suspended": on_suspended, "on_resumed": on_resumed}
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
         check_callbacks(on_waiting=on_waiting, **heard)
         place = place_of_call()
 
@@ -166,6 +167,7 @@ class AsyncClient(AsyncOfflineCalls):
         grace: float = 0.0,
         on_suspended: Callable[[AsyncSeat, float], object] | None = None,
         on_resumed: Callable[[AsyncSeat], object] | None = None,
+        on_asked: Callable[[AsyncSeat, str, str], object] | None = None,
     ) -> Checkout[AsyncSeats]:
         """Take seats of several features, such as {"cad": 1, "sim": 2}: all of them or none.
 
@@ -173,7 +175,7 @@ class AsyncClient(AsyncOfflineCalls):
         The other arguments and the errors are those of `checkout`; functions are called for each
         seat. Raises Denied if the pool's servers are of a release that does not know this call.
         """
-        heard = {"on_lost": on_lost, "on_suspended": on_suspended, "on_resumed": on_resumed}
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
         check_callbacks(**heard)
         place = place_of_call()
 

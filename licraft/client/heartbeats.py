@@ -39,6 +39,8 @@ from licraft.client.tasks import any_within, end
 from licraft.client.teller import log
 from licraft.client.transport import Answer, Gate, NoAnswer, Transport
 from licraft.errors import LicraftError, NotAuthorized
+from licraft.pool_bodies import AskNote
+from licraft.texts import one_line
 from licraft.wire import HeartbeatAnswer, HeartbeatRequest, HeartbeatResult
 
 BATCH_TOKENS = 500
@@ -389,6 +391,8 @@ class Renewer:
             return
         hold.token_refused = False
         hold.moved(url, result.id or hold.id, result.token or hold.token, result.server)
+        if result.ask is not None:
+            _tell_ask(hold, result.ask)
         # After a failure many clients ask at the same time: spread their next heartbeats.
         usual = result.status == "renewed" and not renewal.failures
         early = HEARTBEAT_EARLY if usual else FIRST_HEARTBEAT_EARLY
@@ -414,6 +418,16 @@ class Renewer:
         if told_s:
             delay_s = overload_delay(delay_s, told_s, tenure.ttl_s, self._chance())
         renewal.due_at = self._clock() + delay_s
+
+
+def _tell_ask(hold: Hold, ask: AskNote) -> None:
+    """Tell the program that a colleague asks for its seats, once for each ask."""
+    if ask.id not in hold.told_asks:
+        hold.told_asks.add(ask.id)
+        by, note = one_line(ask.by[:64]), one_line(ask.note[:200])
+        text = "%s asks for seat %s of %s%s"
+        log.warning(text, by, hold.id, hold.feature, note and f": {note}", context=hold.context())
+        hold.tell("on_asked", by, note)
 
 
 def _is_foreign(result: HeartbeatResult) -> bool:

@@ -79,6 +79,7 @@ class Hold:
         self.idle_after = granted.idle_after or None
         self.idle_since: float | None = None
         self.told_idle = False
+        self.told_asks: set[str] = set()
         self.shared: Hashable = None
         """The request of the parts of a program that share the checkout, or None."""
         self._tenure = Tenure(sent_at, granted.ttl)

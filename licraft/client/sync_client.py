@@ -26,6 +26,7 @@ from licraft.client.arguments import (
     Place,
     check_client,
     check_plain_callbacks,
+    functions,
     place_of_call,
 )
 from licraft.client.async_client import AsyncClient
@@ -168,6 +169,7 @@ class Client(OfflineCalls):
         on_resumed: Callable[[Seat], object] | None = None,
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
+        on_asked: Callable[[Seat, str, str], object] | None = None,
     ) -> Seat:
         """Take seats of a feature, all or none of them, and return them as one `Seat`.
 
@@ -185,11 +187,12 @@ class Client(OfflineCalls):
         on_waiting(place, usual_s): is called with the place in the queue, from 1 on, whenever that
             is another; and with the seconds that people have waited of late, or None.
         shared: use one seat with all parts of the program that ask for the same with `shared`.
+        on_asked(seat, by, note): is called when a colleague asks for the seat, which stays.
 
         Raises NoSeatsAvailable, UnknownFeature, NotLicensed, LimitReached, NotAuthorized,
         NotProved, InvalidRequest, or PoolUnavailable when no server could answer.
         """
-        heard = {"on_lost": on_lost, "on_suspended": on_suspended, "on_resumed": on_resumed}
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
         wish = feature, count, wait, version, id, grace, shared
         return self._call(self._take(wish, heard, on_waiting), _leave)
 
@@ -206,13 +209,14 @@ class Client(OfflineCalls):
         on_resumed: Callable[[Seat], object] | None = None,
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
+        on_asked: Callable[[Seat, str, str], object] | None = None,
     ) -> Future[Seat]:
         """Take seats as `checkout` does, and return at once: a future for the seat.
 
         A program with a window goes on, gives the future a function with `add_done_callback`, and
         may `cancel` it. That function is called as `on_lost` is.
         """
-        heard = {"on_lost": on_lost, "on_suspended": on_suspended, "on_resumed": on_resumed}
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
         wish = feature, count, wait, version, id, grace, shared
         return Waiting(self._started(), self._take(wish, heard, on_waiting), _leave)
 
@@ -243,6 +247,7 @@ class Client(OfflineCalls):
         grace: float = 0.0,
         on_suspended: Callable[[Seat, float], object] | None = None,
         on_resumed: Callable[[Seat], object] | None = None,
+        on_asked: Callable[[Seat, str, str], object] | None = None,
     ) -> Seats:
         """Take seats of several features, such as {"cad": 1, "sim": 2}: all of them or none.
 
@@ -250,7 +255,7 @@ class Client(OfflineCalls):
         errors are those of `checkout`; functions are called for each seat. Raises Denied if the
         pool's servers are of a release that does not know this call.
         """
-        heard = {"on_lost": on_lost, "on_suspended": on_suspended, "on_resumed": on_resumed}
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
         check_plain_callbacks(**heard)
         place = place_of_call()
 

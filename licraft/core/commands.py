@@ -15,6 +15,7 @@ from enum import StrEnum
 from typing import ClassVar
 
 from licraft.core.license import LicenseFile
+from licraft.core.versions import since
 
 
 class Command:
@@ -301,7 +302,7 @@ class HandOver(Command):
     """Move a checkout and its seats from `issuer` to `server`, as the answer to a `Claim`.
 
     `client` is (id, user, host, pid, app). A count of 0 says that `issuer` does not have the
-    checkout, and `revoked` that an administrator ended it.
+    checkout, and `revoked` that an administrator ended it. `since_s` is when it was first granted.
     """
 
     BY: ClassVar[str] = "issuer"
@@ -314,6 +315,7 @@ class HandOver(Command):
     server: str
     server_incarnation: int
     revoked: bool = False
+    since_s: float = field(default=0.0, metadata=since(3))
 
 
 @dataclass(frozen=True, slots=True)

@@ -99,6 +99,8 @@ class Moved:
     server: str
     adopted: bool
     revoked: bool = False
+    since_s: float = 0.0
+    """When it was first granted, by a wall clock; 0 if `issuer` has not told that."""
 
 
 @dataclass(frozen=True, slots=True)

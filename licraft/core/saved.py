@@ -41,6 +41,9 @@ def saved_part(state: PoolState) -> PoolState:
         shown_as=state.shown_as,
         ttl_index=state.ttl_index,
         former_ttl_s=state.former_ttl_s,
+        contacts=dict(state.contacts),
+        public=state.public,
+        public_names=state.public_names,
         rights=rights,
         kept=kept,
         bookings={

@@ -39,12 +39,15 @@ class RestorePool(Command):
 
 @dataclass(frozen=True, slots=True)
 class SetPool(Command):
-    """Change the `ttl` that clients are told, or the name that people see; None leaves one."""
+    """Change settings of the pool; None leaves one. An empty text in `contacts` removes one."""
 
     SINCE: ClassVar[int] = 3
 
     ttl_s: float | None = None
     shown_as: str | None = None
+    contacts: tuple[tuple[str, str], ...] = ()
+    public: bool | None = None
+    public_names: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -162,6 +162,12 @@ class PoolState:
     """The log index at which an administrator last set `ttl_s`."""
     former_ttl_s: float = field(default=0.0, metadata=since(3))
     """A longer `ttl_s` of before, while clients may still rely on it."""
+    contacts: dict[str, str] = field(default_factory=dict, metadata=since(3))
+    """Whom people can ask, by feature; by an empty name for all others."""
+    public: bool = field(default=False, metadata=since(3))
+    """Whether everybody may see the seats without a token."""
+    public_names: bool = field(default=False, metadata=since(3))
+    """Whether they may see the names of users and machines, too."""
 
     @property
     def relied_s(self) -> float:
@@ -204,6 +210,10 @@ class PoolState:
         """The SHA-256 of each license file that contradicts the pool's, by server."""
         servers = self.servers.values()
         return {s.name: s.license_conflict for s in servers if s.license_conflict}
+
+    def contact(self, feature: str) -> str:
+        """Whom people can ask about a feature; empty if nobody is named."""
+        return self.contacts.get(feature) or self.contacts.get("", "")
 
     def available(self) -> list[str]:
         """The servers whose seats others may borrow, in priority order."""

@@ -142,12 +142,12 @@ class Webhook:
                 pass
         except HTTPError as fault:
             fault.close()
-            raise NotTold(f"{self._place}: it answered with status {fault.code}") from None
+            raise NotTold(f"{self.place}: it answered with status {fault.code}") from None
         except (OSError, HTTPException, ValueError, TextError) as fault:
-            raise NotTold(f"{self._place}: {_reason(fault)}") from None
+            raise NotTold(f"{self.place}: {_reason(fault)}") from None
 
     @property
-    def _place(self) -> str:
+    def place(self) -> str:
         """The host alone: the rest of such a URL is often a secret."""
         return urlsplit(self.url).hostname or "the webhook"
 
@@ -188,6 +188,21 @@ class Program:
         if done.returncode:
             said = _line(done.stderr.decode("utf-8", "replace"))[:_MAX_SUBJECT]
             raise NotTold(f"{self.path}: it ended with status {done.returncode}: {said}")
+
+
+def described(channel: Channel) -> tuple[str, str]:
+    """The kind of a channel and whom it tells, without its secrets."""
+    if isinstance(channel, Mail):
+        return "mail", ", ".join(channel.to)
+    if isinstance(channel, Webhook):
+        return "webhook", channel.place
+    return "command", channel.path.name if isinstance(channel, Program) else ""
+
+
+def trial(pool: str, server: str, now: str) -> Message:
+    """The message by which people try their channels."""
+    id = f"{pool}.test.{''.join(filter(str.isdigit, now))}"
+    return Message(id, pool, server, "this is a test: so you will be told of trouble", now)
 
 
 def told(channel: Channel, message: Message) -> str:

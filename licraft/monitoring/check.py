@@ -29,3 +29,4 @@ class Check(Struct):
     in_service: int = 0
     place: int = 0
     usual: float | None = None
+    contact: str = ""

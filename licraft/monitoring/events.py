@@ -30,6 +30,8 @@ class EventKind(str, Enum):
     REFUSED = "refused"
     """One server did not grant. It is a denial only if nobody granted soon after."""
     DENIED = "denied"
+    ASKED = "asked"
+    """A colleague, the `asker`, asks the holder of a checkout for its seats."""
     BORROWED = "borrowed"
     MOVED = "moved"
     """A checkout went to another server, which works as before."""
@@ -78,13 +80,14 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     checkout: str = ""
     client: ClientInfo | None = None
     reason: str = ""  # of a denial: the `code` of the problem that the client got
-    help: str = ""  # what would have helped
+    help: str = ""  # what would have helped; of an ask: its note
     other: str = ""  # the other server of a move; for seats, their source
     seconds: float = 0.0  # for how long seats were held, or a request had waited
     place: int = 0  # of a request that begins to wait: 1 is served next
     times: int = 1  # of a denial: for how many it stands
     licensed: dict[str, SeatChange] | None = None  # of a license: the features that it changed
-    asker: str = ""  # of a denial in a log without names: the same for one user on one day
+    # Of an ask: the colleague. In a log without names: the same for one user on one day.
+    asker: str = ""
 
 
 class EventList(Struct):

@@ -28,11 +28,14 @@ from licraft.core.site_commands import ServeFirst
 from licraft.core.state import PoolState
 from licraft.errors import DataError
 from licraft.replication.engine import Engine
+from licraft.server.administration.asks import Asks, Heartbeat
 from licraft.server.administration.audit_log import AuditLog
 from licraft.server.administration.changes import Changes
 from licraft.server.administration.checks import Checks
+from licraft.server.administration.followed_features import FollowedFeatures
 from licraft.server.administration.history import UseHistory
 from licraft.server.administration.kept_seats import KeptSeats
+from licraft.server.administration.policy_trials import PolicyTrials
 from licraft.server.administration.queue import QUESTION as QUEUE
 from licraft.server.administration.queue import PoolQueue
 from licraft.server.administration.told_trouble import QUESTION as TROUBLE
@@ -82,6 +85,7 @@ from licraft.server.own_status import OwnStatus
 from licraft.server.pace import Pace
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.feature_queue import FeatureQueue
+from licraft.server.seats.first_moments import FirstMoments
 from licraft.server.seats.former import Former
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.lender import Lender
@@ -156,7 +160,7 @@ class LicenseServer:
         lender = Lender(here, grants)
         grants.pass_on = lender.pass_on  # Seats that come free may be due to another server.
         self._borrower = borrower = Borrower(here, grants)
-        self.moves = moves = Moves(name, grants, lease, proposer, clock)
+        self.moves = moves = Moves(name, grants, lease, proposer, clock, FirstMoments(events))
         self._reports = reports = Reports(here, grants)
 
         # Its copy of the license file.
@@ -226,7 +230,7 @@ class LicenseServer:
             lambda: history.advice,
         )
         self._told_trouble = trouble.told
-        self._notices = trouble.notices
+        self.notices = trouble.notices
         views = Views(here, lease, grants, reports, keeper, answers, trouble, kept)
         watching = Watching(events, lambda: lease.stopping)
         changes = Changes(here, grants, reports, keeper, answers, views, time, rules)
@@ -289,7 +293,7 @@ class LicenseServer:
         # The calls of the HTTP API. They are bound here and not called from methods of this class,
         # which would cost checkouts and heartbeats some percent.
         self.checkout = checkouts.checkout
-        self.heartbeat = holders.heartbeat  # `tick` chooses another one when there is need.
+        self.heartbeat: Heartbeat = holders.heartbeat  # `tick` may choose another one.
         self.checkin = holders.checkin
         self.checkout_all = several.checkout
         self.take_offline = offline.take
@@ -307,6 +311,7 @@ class LicenseServer:
         self.pool = views.pool
         self.features = views.features
         self.feature = views.feature
+        self.followed_features = FollowedFeatures(here, views)
         self.rules = views.rules
         self.authorizations = views.authorizations
         self.license = views.license
@@ -314,6 +319,7 @@ class LicenseServer:
         self.audit = views.audit
         self.saved = views.saved
         self.watch = watching.watch
+        self.asks = Asks(here, grants, reports, events)
         self.latest_denials = denials.latest
         self.history = self._history.last
         self._queue = queue = PoolQueue(here, grants, events, changes)
@@ -332,6 +338,7 @@ class LicenseServer:
         self.write_off = changes.write_off
         self.install_license = changes.install_license
         self.preview_license = changes.preview_license
+        self.preview_policy = PolicyTrials(here, views).preview
         self.install_policy = changes.install_policy
         self.restore_usage = self._earlier_usage.restore
         self.restore = changes.restore
@@ -432,7 +439,7 @@ class LicenseServer:
         self.events.tick()
         self._exchange.tick(status)
         self._told_trouble.tick(status)
-        self._notices.tick(status)
+        self.notices.tick(status)
         self._usage_log.tick()
         self._earlier_usage.tick(status)
         self._history.tick()
@@ -511,7 +518,7 @@ class LicenseServer:
         self._reports.close()
         self._exchange.close()
         self._told_trouble.close()
-        self._notices.close()
+        self.notices.close()
         self._earlier_usage.close()
         self._use_reports.close()
         self.proposer.close()
@@ -552,6 +559,7 @@ class LicenseServer:
             self.heartbeat = self._heartbeat_after_expiry
         else:
             self.heartbeat = self._holders.heartbeat
+        self.heartbeat = self.asks.telling(self.heartbeat)
 
     def _heartbeat_while_draining(
         self, request: HeartbeatRequest

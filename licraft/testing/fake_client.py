@@ -22,7 +22,7 @@ from licraft.client import (
     Seats,
     UnknownFeature,
 )
-from licraft.client.arguments import Functions
+from licraft.client.arguments import Functions, functions
 from licraft.client.checkout import checkout_request, checkouts_request
 from licraft.client.introduction import client_info
 from licraft.client.own_thread import Undo, Work
@@ -90,12 +90,13 @@ class FakeClient(Client):
         on_resumed: Callable[[Seat], object] | None = None,
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
+        on_asked: Callable[[Seat, str, str], object] | None = None,
     ) -> Seat:
         """Take seats, as `Client.checkout` does; a test never waits."""
         self._check_open()
         checkout_request(feature, count, wait, version, id, client_info(None, None, None))
         self.asked.append(feature)
-        heard = {"on_lost": on_lost, "on_suspended": on_suspended, "on_resumed": on_resumed}
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
         what = (feature, count, version, id) if shared else None
         if what and (others := [each._hold for each in self.held if each._hold.shared == what]):
             return self._taken(Seat(self, others[0]), heard)
@@ -148,10 +149,11 @@ class FakeClient(Client):
         grace: float = 0.0,
         on_suspended: Callable[[Seat, float], object] | None = None,
         on_resumed: Callable[[Seat], object] | None = None,
+        on_asked: Callable[[Seat, str, str], object] | None = None,
     ) -> Seats:
         """Take seats of several features or of none, as `Client.checkout_all` does."""
         checkouts_request(features, wait, version, id, client_info(None, None, None))
-        called: Any = {"on_lost": on_lost, "on_suspended": on_suspended, "on_resumed": on_resumed}
+        called: Any = functions(on_lost, on_suspended, on_resumed, on_asked)
         taken: list[Seat] = []
         try:
             for feature, count in features.items():
@@ -179,6 +181,10 @@ class FakeClient(Client):
             seat._hold.lost(reason)
             for each in sharing:
                 each._tell("on_lost")
+
+    def ask_for(self, seat: Seat, by: str, note: str = "") -> None:
+        """Have a colleague ask for a seat."""
+        seat._hold.tell("on_asked", by, note)
 
     def suspend(self, left_s: float = 40.0) -> None:
         """Let no server answer: seats are suspended, and valid for `left_s` seconds."""

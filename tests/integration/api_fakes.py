@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import MagicMock
 
@@ -13,6 +14,7 @@ import msgspec
 import uvloop
 
 from licraft.api.access import Tokens
+from licraft.api.openapi import EXAMPLES
 from licraft.api.server import ApiServer
 from licraft.bookings import (
     BookedFeature,
@@ -23,10 +25,14 @@ from licraft.bookings import (
     BookingView,
 )
 from licraft.errors import InvariantBroken, NotExecuted, OutcomeUnknown, Overloaded
+from licraft.monitoring.asks import Ask, AskList
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
+from licraft.monitoring.feature_changes import FeatureChanges
 from licraft.monitoring.history import History
 from licraft.monitoring.license_preview import LicensePreview
+from licraft.monitoring.notices import NoticeList
+from licraft.monitoring.policy_preview import PolicyPreview
 from licraft.monitoring.queue import QueueList
 from licraft.monitoring.rules import RuleList, RuleView
 from licraft.monitoring.use_sheet import Counting
@@ -122,6 +128,12 @@ def feature_view(name: str) -> FeatureView:
     )
 
 
+def answering(**kinds: type) -> SimpleNamespace:
+    """A part of a server whose methods answer with the examples of these types."""
+    answers = {name: msgspec.convert(EXAMPLES[k.__name__], k) for name, k in kinds.items()}
+    return SimpleNamespace(**{name: lambda *_, a=a: a for name, a in answers.items()})
+
+
 class FakeLicenseServer:
     """Behaves by the feature's name; `waiting` are the checkouts that wait for the test."""
 
@@ -139,6 +151,10 @@ class FakeLicenseServer:
         # `GET /metrics` finds no servers and no features in it.
         self.engine = self.lease = self.state = self.grants = self.denials = MagicMock()
         self.access_rules = MagicMock()
+        self.followed_features = answering(since=FeatureChanges)
+        self.asks = answering(make=Ask, listed=AskList)
+        self.notices = answering(listed=NoticeList, test=NoticeList)
+        self.preview_policy = answering(preview=PolicyPreview).preview
 
     def may_grant(self) -> bool:
         return self.ready

@@ -275,6 +275,7 @@ def received_and_not_renewed(
     count: int,
     client: ClientFields,
     details: Details = (),
+    since_s: float = 0.0,
 ):
     """What arrives under an id that is on record already changes nothing there."""
     if self.record.get(id) is None:

@@ -155,7 +155,16 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     EndBorrow: st.builds(EndBorrow, texts, texts, texts, st.booleans()),
     Claim: st.builds(Claim, texts, texts, integers, texts, texts, integers),
     HandOver: st.builds(
-        HandOver, texts, texts, integers, any_client, texts, texts, integers, st.booleans()
+        HandOver,
+        texts,
+        texts,
+        integers,
+        any_client,
+        texts,
+        texts,
+        integers,
+        st.booleans(),
+        st.floats(0, 1e10),
     ),
     Adopt: st.builds(Adopt, texts, texts, integers, any_client, texts, integers, texts),
     ForgetMoves: st.builds(ForgetMoves, integers),
@@ -176,7 +185,14 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     SetClock: st.builds(SetClock, integers),
     InstallPolicy: st.builds(InstallPolicy, st.builds(PolicyFile, integers, texts), st.booleans()),
     RestorePool: st.builds(RestorePool, st.builds(PoolState, texts, clock_s=integers)),
-    SetPool: st.builds(SetPool, st.none() | st.floats(0, 1e6), st.none() | texts),
+    SetPool: st.builds(
+        SetPool,
+        st.none() | st.floats(0, 1e6),
+        st.none() | texts,
+        st.lists(st.tuples(texts, texts), max_size=2).map(tuple),
+        st.none() | st.booleans(),
+        st.none() | st.booleans(),
+    ),
     ForgetTtl: st.builds(ForgetTtl, integers),
     NoteTrouble: st.builds(
         NoteTrouble,

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from licraft.cli.common.holding import seats_of, tell_end
+from licraft.cli.common.holding import seats_of, tell_ask, tell_end
 from licraft.cli.common.messages import at_terminal, say
 from licraft.cli.common.place import say_place
 from licraft.errors import ClientError, Denied, NoSeatsAvailable
@@ -44,6 +44,7 @@ def check_out(
             grace_s,
             on_suspended=_warn,
             on_waiting=on_waiting,
+            on_asked=tell_ask,
         )
     except ClientError as error:
         raise explained(error, client, {feature: count}) from None

@@ -35,6 +35,11 @@ def tell_end(feature: str, day: str | None, days: int | None) -> None:
         say(f"{feature} expires on {day}, {when}, at the end of the day (UTC)")
 
 
+def tell_ask(seat: Seat, by: str, note: str) -> None:
+    """Tell people that a colleague asks for their seats."""
+    say(f"{by} asks for your {seats_of(seat)}" + (f': "{note}"' if note else ""))
+
+
 def as_json(seat: Seat | CommandSeat) -> str:
     """The seats that are held, on one line for scripts."""
     facts = {"id": seat.id, "feature": seat.feature, "count": seat.count, "server": seat.server}

@@ -10,9 +10,11 @@ import msgspec
 
 from licraft.cli.common.attendant import WATCHED
 from licraft.cli.common.first_request import Reply
+from licraft.cli.common.holding import tell_ask
 from licraft.cli.common.options import PoolOptions
 from licraft.client import AsyncClient, Client, Seat
 from licraft.client.answers import understand
+from licraft.client.arguments import Functions
 from licraft.client.checkout import checkout_request
 from licraft.client.seats import Hold
 from licraft.client.transport import Answer
@@ -66,7 +68,8 @@ def take_over(
         own._routes.adopt(granted.servers, reply.url)
         own._routes.prefer(reply.url)
         seat = Seat(client, own._keep(hold, anew, repeated=False))
-        seat._listen(client._listening, own._tell, {"on_lost": lambda _: on_lost()})
+        heard: Functions = {"on_lost": lambda _: on_lost(), "on_asked": tell_ask}
+        seat._listen(client._listening, own._tell, heard)
         return seat
 
     return client._call(keep)

@@ -80,7 +80,13 @@ def _described(state: PoolState, command: Command) -> dict[str, str]:
     if isinstance(command, InstallPolicy):
         return {"policy": _text(state.policy)}
     if isinstance(command, SetPool):
-        return {"ttl": f"{state.ttl_s:g}", "shown as": state.shown_as}
+        return {
+            "ttl": f"{state.ttl_s:g}",
+            "shown as": state.shown_as,
+            **{f"contact {n}".strip(): state.contacts.get(n, "") for n, _ in command.contacts},
+            "public": _text(state.public),
+            "public names": _text(state.public_names),
+        }
     if isinstance(command, SetClock):
         return {"clock": _pool_time(state)}
     feature = getattr(command, "feature", None)

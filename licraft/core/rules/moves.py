@@ -150,6 +150,7 @@ def _moved(command: Adopt | HandOver) -> Moved:
         command.server,
         isinstance(command, Adopt),
         isinstance(command, HandOver) and command.revoked,
+        command.since_s if isinstance(command, HandOver) else 0.0,
     )
 
 

@@ -50,7 +50,9 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     if saved.time_s > state.time_s:
         state.clock_s, state.taken_off_s = saved.clock_s, saved.taken_off_s
         state.jumps = saved.jumps
-    set_pool(state, SetPool(saved.ttl_s if saved.ttl_index else None, saved.shown_as), events)
+    ttl_s, contacts = saved.ttl_s if saved.ttl_index else None, tuple(saved.contacts.items())
+    settings = SetPool(ttl_s, saved.shown_as, contacts, saved.public, saved.public_names)
+    set_pool(state, settings, events)
     state.restored = saved.time_s, state.time_s
     if not state.audit.count:
         state.audit = saved.audit

@@ -1,4 +1,4 @@
-"""Changes the settings of a whole pool: its `ttl`, and the name that people see."""
+"""Changes the settings of a whole pool: its `ttl`, its name, whom to ask, and what is public."""
 
 from __future__ import annotations
 
@@ -25,6 +25,12 @@ def set_pool(state: PoolState, command: SetPool, events: list[Event]) -> Outcome
         state.ttl_s, state.ttl_index = ttl_s, state.index
     if command.shown_as is not None:
         state.shown_as = command.shown_as
+    contacts = state.contacts | dict(command.contacts)
+    state.contacts = {feature: text for feature, text in contacts.items() if text}
+    if command.public is not None:
+        state.public = command.public
+    if command.public_names is not None:
+        state.public_names = command.public_names
     return DONE
 
 

@@ -63,6 +63,7 @@ from licraft.server.log.requester import audited
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.questions import ReportedCheckout
 from licraft.server.seats.reports import Reports
+from licraft.texts import one_line
 from licraft.wire import (
     AllocationsRequest,
     BorrowingRequest,
@@ -228,8 +229,15 @@ class Changes:
     # -- servers ---------------------------------------------------------------------------
 
     async def set_pool(self, request: PoolSettings) -> PoolView | Problem:
-        """Change the `ttl` of the pool, or the name that people see."""
-        outcome = await self._commit(SetPool(request.ttl, request.shown_as))
+        """Change settings of the pool."""
+        state, named = self._here.state, request.contacts or {}
+        for feature, text in named.items():
+            if text.strip() and feature not in state.table.features:
+                return self._answers.unknown(feature, state)
+        named = named if request.contact is None else {"": request.contact, **named}
+        contacts = tuple((feature, one_line(text)) for feature, text in named.items())
+        public = request.public, request.public_names
+        outcome = await self._commit(SetPool(request.ttl, request.shown_as, contacts, *public))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is not Effect.DONE:

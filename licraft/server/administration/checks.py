@@ -75,7 +75,13 @@ class Checks:
             return refusal
         client = ClientInfo(user=user, host=host, project=project)
         request = CheckoutRequest(feature, count, version=version or None, client=client)
-        state = self._here.state
+        check = await self._check(request, client)
+        if isinstance(check, Check):
+            check.contact = self._here.state.contact(feature)
+        return check
+
+    async def _check(self, request: CheckoutRequest, client: ClientInfo) -> Check | Problem:
+        feature, count, state = request.feature, request.count, self._here.state
         seats = state.table.features.get(feature)
         if seats is None:
             unknown = self._answers.unknown(feature, state)

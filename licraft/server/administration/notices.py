@@ -11,24 +11,29 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from hashlib import sha256
 
 from licraft.clock import iso
 from licraft.core.notices import Notice
+from licraft.core.outcomes import Code
 from licraft.core.site_commands import NoteTrouble
 from licraft.errors import ProposalError
-from licraft.machine.notifying import Channel, Message, told
+from licraft.machine.notifying import Channel, Message, described, told, trial
 from licraft.monitoring.events import EventKind
+from licraft.monitoring.notices import ChannelView, NoticeList, NoticeView
 from licraft.monitoring.troubles import is_more_urgent, key_of, topic_of
 from licraft.replication.engine import EngineStatus
 from licraft.server.events.stream import Events
 from licraft.server.log.here import Here
+from licraft.wire import Problem
 
 log = logging.getLogger(__name__)
 
 _LOOK_S = 5.0
 _RETRY_S = 60.0
+_TEST_S = 10.0
+"""The least time from one test message to the next."""
 _MOST = 50
 """So many begin and end by one command."""
 _ADVICE = "advice: "
@@ -54,6 +59,37 @@ class Notices:
         """The messages that a channel has taken while another one has not."""
         self.faults: dict[Channel, str] = {}
         """Why channels take no messages."""
+        self._test_due_s = float("-inf")
+
+    def listed(self) -> NoticeList:
+        """This server's channels, and the pool's notices."""
+        return self._listed(self.faults)
+
+    async def test(self) -> NoticeList | Problem:
+        """Send a test message by each channel; the answer has their faults."""
+        here = self._here
+        if not here.config.channels:
+            detail = f"`notify` in the configuration of {here.name} names nobody"
+            return Problem(409, Code.INVALID_REQUEST, detail)
+        if (left_s := self._test_due_s - here.now()) > 0:
+            return Problem(409, Code.INVALID_REQUEST, "a test was just sent", retry_after=left_s)
+        self._test_due_s = here.now() + _TEST_S
+        message = trial(here.config.pool, here.name, iso(here.clock.wall()))
+        channels = here.config.channels
+        faults = await asyncio.gather(*(asyncio.to_thread(told, c, message) for c in channels))
+        return self._listed(dict(zip(channels, faults, strict=True)))
+
+    def _listed(self, faults: Mapping[Channel, str]) -> NoticeList:
+        here = self._here
+        return NoticeList(
+            here.name,
+            here.status().leader,
+            [ChannelView(*described(c), faults.get(c, "")) for c in here.config.channels],
+            [
+                NoticeView(n.text, iso(n.since_s), n.over, key.startswith(_ADVICE), not n.due)
+                for key, n in here.state.notices.items()
+            ],
+        )
 
     def tick(self, status: EngineStatus) -> None:
         """Look for news, and begin to tell them."""

@@ -118,6 +118,7 @@ class Views:
                 in_use=sum(self._grants.in_use(server.name).values()),
                 allocated=sum(seats.allocations.get(server.name, 0) for seats in features),
                 peer=server.peer,
+                heard=server.name == self._here.name or server.name in status.connected,
             )
             for server in state.servers.values()
         ]
@@ -138,6 +139,10 @@ class Views:
             advice=self._trouble.advice(),
             ttl=state.ttl_s,
             shown_as=state.shown_as,
+            contact=state.contacts.get("", ""),
+            contacts={feature: text for feature, text in state.contacts.items() if feature},
+            public=state.public,
+            public_names=state.public_names,
         )
 
     # -- seats -----------------------------------------------------------------------------

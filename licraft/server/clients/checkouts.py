@@ -185,4 +185,7 @@ class Checkouts:
     def _refused(self, request: CheckoutRequest, problem: Problem) -> tuple[int, Problem]:
         """The answer to a request that gets no seats."""
         self._denials.refused(as_sent(request), problem)
+        contact = self._replicated.state.contact(request.feature)
+        if contact and problem.status in (403, 404, 409):
+            problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; ask: {contact}")
         return problem.status, problem

@@ -122,11 +122,12 @@ class Events:
         place: int = 0,
         times: int = 1,
         licensed: dict[str, SeatChange] | None = None,
+        asker: str = "",
     ) -> PoolEvent:
         """Add an event of this server at once."""
         now = self._clock.wall()
         about = feature, count, checkout, client, reason, help, other
-        return self._make(kind, now, text, *about, _seconds(seconds), place, times, licensed)
+        return self._make(kind, now, text, *about, _seconds(seconds), place, times, licensed, asker)
 
     def tick(self) -> None:
         """Make events of what has happened to checkouts."""

@@ -345,10 +345,16 @@ class Grants:
         return self.readmit(feature, id, count, client, token)
 
     def readmit(
-        self, feature: str, id: str, count: int, client: ClientFields, token: str
+        self,
+        feature: str,
+        id: str,
+        count: int,
+        client: ClientFields,
+        token: str,
+        since_s: float = 0.0,
     ) -> Checkout:
         """Put a checkout on record under a token that an earlier start of this server made."""
-        checkout = Held(id, feature, count, token, self._clock.wall())
+        checkout = Held(id, feature, count, token, since_s or self._clock.wall())
         self._log.granted(checkout)
         self.record.grant(checkout, self._clock.now())
         self._note_change(id, checkout)
@@ -481,9 +487,15 @@ class Grants:
             self.serve(self.queue(checkout.feature))
 
     def receive(
-        self, feature: str, id: str, count: int, client: ClientFields, details: Details = ()
+        self,
+        feature: str,
+        id: str,
+        count: int,
+        client: ClientFields,
+        details: Details = (),
+        since_s: float = 0.0,
     ) -> None:
-        """Put a checkout on record that came from another server with its seats.
+        """Put a checkout on record that came from another server, and has been held `since_s`.
 
         This server may have granted the same request meanwhile, because it arrived here late.
         Then one checkout of the two is enough; it is renewed, since the holder relies on the
@@ -497,7 +509,8 @@ class Grants:
         if known is not None:
             id = free_id(self.record, id, client)
         self.former.back(id, client)
-        self.grant(feature, id, count, client, details)
+        token = self.mint.seal(id, feature, count, self._server, self.incarnation, client, details)
+        self.readmit(feature, id, count, client, token, since_s)
 
     def know_moves(self, index: int) -> None:
         """Note that the record has all checkouts that moved here up to a log index."""

@@ -19,6 +19,7 @@ from licraft.core.outcomes import Outcome
 from licraft.core.state import PoolState
 from licraft.server.log.proposer import Proposer
 from licraft.server.log.server_lease import ServerLease
+from licraft.server.seats.first_moments import FirstMoments
 from licraft.server.seats.former import Fate
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.record_log import SavedRecord
@@ -43,13 +44,20 @@ class Moves:
     """Claims, hands over and adopts checkouts for one server."""
 
     def __init__(
-        self, server: str, grants: Grants, lease: ServerLease, proposer: Proposer, clock: Clock
+        self,
+        server: str,
+        grants: Grants,
+        lease: ServerLease,
+        proposer: Proposer,
+        clock: Clock,
+        moments: FirstMoments,
     ) -> None:
         self._server = server
         self._now = clock.now
         self._grants = grants
         self._lease = lease
         self._proposer = proposer
+        self._moments = moments
         self._claims: dict[str, _Claim] = {}
         self._adoptions: dict[str, tuple[asyncio.Future[Outcome], Details]] = {}
         # Moves that the log brings while this process is not up and has no record yet; the index
@@ -153,6 +161,7 @@ class Moves:
             event.server,
             event.server_incarnation,
             revoked=over and not self._grants.has_gone(event.id),
+            since_s=given.granted_at_s if given else 0.0,
         )
         ids = [given.id] if given else []
         transfer(self._grants, self._proposer, ids, command, ends=False)
@@ -161,6 +170,8 @@ class Moves:
 
     def moved(self, event: Moved, index: int) -> None:
         """Follow the move of a checkout that was committed at a log index."""
+        if event.since_s:
+            self._moments.note(event.id, event.since_s)
         if not self._lease.incarnation:
             self._note_early(event, index)
             return
@@ -173,7 +184,7 @@ class Moves:
             if event.count:
                 adopted = self._adoptions.get(event.id)
                 details = claim.details if claim else adopted[1] if adopted else ()
-                grants.receive(event.feature, event.id, event.count, event.client, details)
+                self._receive(event, details)
                 grants.know_moves(index)
             if claim is not None and not claim.answer.done():
                 claim.answer.set_result(event)
@@ -181,6 +192,10 @@ class Moves:
             grants.handed_over(event.id)
             if not event.adopted:
                 grants.know_moves(index)
+
+    def _receive(self, event: Moved, details: Details) -> None:
+        since_s = self._moments.take(event.id)
+        self._grants.receive(event.feature, event.id, event.count, event.client, details, since_s)
 
     def restored(self, seen_index: int) -> bool:
         """Return whether the record has all moves of a snapshot that replaced the state.
@@ -234,7 +249,7 @@ class Moves:
         """
         for event in self._early if recalled else ():
             if event.server == self._server:
-                self._grants.receive(event.feature, event.id, event.count, event.client)
+                self._receive(event, ())
             else:
                 self._grants.handed_over(event.id)
         for id in adopted:

@@ -316,7 +316,13 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.often,
     ),
     site.RestorePool: lambda s: site.RestorePool(s.saved),
-    site.SetPool: lambda s: site.SetPool(s.one_of(None, 1.0, 20.0, 600.0), s.one_of(None, s.new)),
+    site.SetPool: lambda s: site.SetPool(
+        s.one_of(None, 1.0, 20.0, 600.0),
+        s.one_of(None, s.new),
+        s.one_of((), ((s.one_of("", "cad"), s.one_of("", s.new)),)),
+        s.one_of(None, False, True),
+        s.one_of(None, False, True),
+    ),
     site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
     site.NoteTrouble: lambda s: site.NoteTrouble(
         s.server.name,

@@ -17,6 +17,7 @@ from licraft.server.log.proposer import Proposer
 from licraft.server.log.replicated_state import ReplicatedState
 from licraft.server.log.server_lease import ServerLease
 from licraft.server.seats import moves as moves_module
+from licraft.server.seats.first_moments import FirstMoments
 from licraft.server.seats.former import Former
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.moves import Moves
@@ -87,6 +88,7 @@ class Bench:
             cast(ServerLease, self.lease),
             cast(Proposer, self.commands),
             self.clock,
+            FirstMoments(events),
         )
         if incarnation:
             self.grants.begin(incarnation, None, 0)
@@ -219,7 +221,8 @@ async def test_a_claimed_checkout_is_set_aside_and_handed_over(tmp_path):
     bench = Bench(tmp_path)
     bench.granted()
     bench.asked()
-    assert bench.commands.submitted == [HandOver("A", "cad", 2, ANN, "beta", "gamma", 2)]
+    handed = HandOver("A", "cad", 2, ANN, "beta", "gamma", 2, since_s=bench.clock.wall())
+    assert bench.commands.submitted == [handed]
     record = bench.grants.record
     assert record.is_leaving("A")
     assert (record.get("A"), record.in_use) == (None, {"cad": 2})

@@ -1,0 +1,110 @@
+"""The calls by which people work with a pool: asks for seats, trials of a policy, notices."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from licraft.api.access import Access
+from licraft.api.call import Call, Parameter
+from licraft.core.outcomes import Code
+from licraft.monitoring.asks import Ask, AskList, AskRequest
+from licraft.monitoring.notices import NoticeList
+from licraft.monitoring.policy_preview import PolicyPreview
+from licraft.wire import Name, PolicyRequest
+
+DESK_CALLS = (
+    Call(
+        name="ask",
+        method="POST",
+        path="/v1/asks",
+        access=Access.ANY,
+        summary="Ask the holder of a checkout for its seats; nothing is taken back",
+        ask=lambda server, body, _: server.asks.make(body),
+        request=AskRequest,
+        answers={201: Ask},
+        problems={404: (Code.NOT_FOUND,), 409: (Code.INVALID_REQUEST,)},
+    ),
+    Call(
+        name="asks",
+        method="GET",
+        path="/v1/asks",
+        access=Access.ANY,
+        summary="The asks for seats of the last 10 minutes",
+        ask=lambda server, _, parameters: server.asks.listed(
+            parameters.get("feature", ""), parameters.get("user", "")
+        ),
+        answers={200: AskList},
+        problems={},
+        parameters=(
+            Parameter("feature", "query", Name, "Only for this feature", "cad"),
+            Parameter("user", "query", Name, "Only to this holder", "ann"),
+        ),
+    ),
+    Call(
+        name="preview_policy",
+        method="POST",
+        path="/v1/policy/preview",
+        access=Access.ADMIN,
+        summary="Which holders a policy would refuse, and its likely mistakes",
+        ask=lambda server, body, _: server.preview_policy(body),
+        request=PolicyRequest,
+        answers={200: PolicyPreview},
+        problems={},
+    ),
+    Call(
+        name="notices",
+        method="GET",
+        path="/v1/notices",
+        access=Access.ADMIN,
+        summary="How this server tells people of trouble, and the trouble that is told",
+        ask=lambda server, *_: server.notices.listed(),
+        answers={200: NoticeList},
+        problems={},
+    ),
+    Call(
+        name="test_notices",
+        method="POST",
+        path="/v1/notices/test",
+        access=Access.ADMIN,
+        summary="Send a test message by each channel of this server",
+        ask=lambda server, *_: server.notices.test(),
+        answers={200: NoticeList},
+        problems={409: (Code.INVALID_REQUEST,)},
+    ),
+)
+
+_ASK = {
+    "id": "alpha.1797854400.812",
+    "time": "2026-11-21T12:00:00.125000Z",
+    "checkout": "alpha-1-42",
+    "feature": "cad",
+    "client": {"id": "c-17", "user": "ann", "host": "ws12", "pid": 4711, "app": "cad"},
+    "by": "bob",
+    "note": "for an hour, please",
+}
+
+EXAMPLES: dict[str, Any] = {
+    "AskRequest": {"checkout": "alpha-1-42", "by": "bob", "note": "for an hour, please"},
+    "Ask": _ASK,
+    "AskList": {"asks": [_ASK]},
+    "PolicyPreview": {
+        "number": 4,
+        "doubts": [],
+        "missing": [],
+        "rules": [{"line": 3, "rule": "deny cad for host ws66", "refused": ["ann"]}],
+    },
+    "NoticeList": {
+        "server": "alpha",
+        "leader": "alpha",
+        "channels": [{"kind": "mail", "to": "it@example.com", "fault": ""}],
+        "notices": [
+            {
+                "text": "server gamma is down",
+                "since": "2026-11-21T12:00:00Z",
+                "over": False,
+                "advice": False,
+                "told": True,
+            }
+        ],
+    },
+}

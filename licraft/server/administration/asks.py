@@ -1,0 +1,151 @@
+"""Lets colleagues ask a holder for its seats. Nothing is taken back.
+
+An ask is an event. So every server hears of it, and the one that has the checkout tells its holder
+with the next heartbeats, also after a move. A server that starts anew has forgotten the asks.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Awaitable, Callable
+from math import ceil
+
+from licraft.core.outcomes import Code
+from licraft.monitoring.asks import Ask, AskList, AskRequest
+from licraft.monitoring.client_names import shown
+from licraft.monitoring.events import LINGERING, EventKind, PoolEvent
+from licraft.people import is_user
+from licraft.pool_bodies import AskNote
+from licraft.server.clients.access_rules import CALLER
+from licraft.server.clients.holders import HeartbeatsResult
+from licraft.server.events.stream import Events, Told
+from licraft.server.log.here import Here
+from licraft.server.seats.grants import Grants
+from licraft.server.seats.reports import Reports
+from licraft.texts import one_line
+from licraft.wire import ClientInfo, HeartbeatAnswer, HeartbeatRequest, Problem
+
+PAUSE_S = 600.0
+"""A checkout is asked for once in this time, or in a `ttl` if that is longer."""
+PER_ADDRESS = 10
+MOST = 1000
+"""How many asks a server takes in that time from one address, and how many the pool has."""
+_SINCE = 3
+"""The version of the log that a release knows if it tells holders."""
+
+Heartbeat = Callable[[HeartbeatRequest], HeartbeatsResult | Awaitable[HeartbeatsResult]]
+
+
+class Asks:
+    """The asks of the whole pool, as one server knows them."""
+
+    def __init__(self, here: Here, grants: Grants, reports: Reports, events: Events) -> None:
+        self._here = here
+        self._grants = grants
+        self._reports = reports
+        self._events = events
+        self._asks: dict[str, tuple[float, Ask]] = {}
+        """When each ask ends, by its checkout; the oldest first."""
+        self._callers: deque[tuple[float, str]] = deque()
+        """When each ask that was made here ends, and the address that it came from."""
+        events.listeners.append(self._listen)
+
+    async def make(self, request: AskRequest) -> Ask | Problem:
+        """Ask the holder of a checkout for its seats."""
+        id, by, servers = request.checkout, one_line(request.by), self._here.state.servers
+        if not by:
+            return Problem(400, Code.INVALID_REQUEST, "say who asks", field="by")
+        if self._here.state.version < _SINCE:
+            detail = "holders can be asked when all servers of the pool are upgraded"
+            return Problem(409, Code.INVALID_REQUEST, detail)
+        if (refusal := self._refusal(id)) is not None:
+            return refusal
+        held = self._grants.record.get(id) or await self._reports.find(servers, id)
+        if held is None or id.startswith(LINGERING):
+            detail = "no program has this checkout: it may have been given back"
+            return Problem(404, Code.NOT_FOUND, detail, field="checkout")
+        if (refusal := self._refusal(id)) is not None:  # Another one may have been sooner.
+            return refusal
+        self._callers.append((self._end_s(), CALLER.get()))
+        client, note = shown(held.client), one_line(request.note)
+        text = f"{by} asks {client.user or client.host or 'its holder'} for {held.feature}"
+        event = self._events.tell(
+            EventKind.ASKED,
+            f"{text}: {note}" if note else text,
+            feature=held.feature,
+            checkout=id,
+            client=client,
+            help=note,
+            asker=by,
+        )
+        return _ask_of(event)
+
+    def listed(self, feature: str, user: str) -> AskList:
+        """The asks that last, the newest first; an empty field stands for all."""
+        self._forget()
+        return AskList(
+            [
+                ask
+                for _, ask in reversed(self._asks.values())
+                if feature in ("", ask.feature) and (not user or is_user(user, ask.client.user))
+            ]
+        )
+
+    def telling(self, heartbeat: Heartbeat) -> Heartbeat:
+        """Have heartbeats tell the asks too, while there is one for a checkout of this server."""
+        self._forget()
+        if not any(map(self._grants.record.get, self._asks)):
+            return heartbeat
+
+        async def later(result: Awaitable[HeartbeatsResult]) -> HeartbeatsResult:
+            return self._with_asks(await result)
+
+        def tell(request: HeartbeatRequest) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
+            result = heartbeat(request)
+            return self._with_asks(result) if isinstance(result, tuple) else later(result)
+
+        return tell
+
+    def _with_asks(self, answered: HeartbeatsResult) -> HeartbeatsResult:
+        answer = answered[1]
+        for result in answer.results if isinstance(answer, HeartbeatAnswer) else ():
+            if result.ttl is not None and result.id in self._asks:
+                _, ask = self._asks[result.id]
+                result.ask = AskNote(ask.id, ask.by, ask.note)
+        return answered
+
+    def _refusal(self, id: str) -> Problem | None:
+        """Why the caller may not ask for a checkout now."""
+        self._forget()
+        own = [end_s for end_s, address in self._callers if address == CALLER.get()]
+        if id in self._asks:
+            end_s, why = self._asks[id][0], "this holder has been asked already"
+        elif len(own) >= PER_ADDRESS:
+            end_s, why = own[0], f"this machine has asked {PER_ADDRESS} holders already"
+        elif len(self._asks) >= MOST:
+            end_s, why = next(iter(self._asks.values()))[0], "too many holders are being asked"
+        else:
+            return None
+        left_s = max(1, ceil(end_s - self._here.now()))
+        detail = f"{why}: ask again in {ceil(left_s / 60)} min"
+        return Problem(409, Code.INVALID_REQUEST, detail, retry_after=left_s)
+
+    def _listen(self, told: Told) -> None:
+        """Keep an ask; of two that servers have taken at the same time, the first that comes."""
+        if told.event.kind is EventKind.ASKED:
+            self._asks.setdefault(told.event.checkout, (self._end_s(), _ask_of(told.event)))
+
+    def _end_s(self) -> float:
+        return self._here.now() + max(PAUSE_S, self._here.state.ttl_s)
+
+    def _forget(self) -> None:
+        now_s = self._here.now()
+        for id in [id for id, (end_s, _) in self._asks.items() if end_s <= now_s]:
+            del self._asks[id]
+        while self._callers and self._callers[0][0] <= now_s:
+            self._callers.popleft()
+
+
+def _ask_of(event: PoolEvent) -> Ask:
+    client = event.client or ClientInfo()
+    return Ask(event.id, event.time, event.checkout, event.feature, client, event.asker, event.help)

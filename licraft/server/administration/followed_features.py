@@ -1,0 +1,71 @@
+"""Tells readers which features have changed, so that a page follows thousands with a few bytes.
+
+All readers share one list, which is made anew when one of them asks and it is old. Each feature
+has the number of the look that found it changed, and a reader's cursor is the number of its last.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec.structs import replace
+
+from licraft.monitoring.feature_changes import FeatureChanges
+from licraft.server.administration.views import Views
+from licraft.server.log.here import Here
+from licraft.wire import FeatureList, FeatureView, Problem
+
+_FRESH_S = 0.5
+_AT_ONCE = 500
+
+
+class FollowedFeatures:
+    """The features as one server last looked at them."""
+
+    def __init__(self, here: Here, views: Views) -> None:
+        self._here = here
+        self._views = views
+        self._start = f"{here.name}.{here.clock.wall():.3f}"
+        self._looking = asyncio.Lock()
+        self._looks = 0
+        self._looked_s = float("-inf")
+        self._index = 0
+        self._features: dict[str, tuple[int, FeatureView | None]] = {}
+        """The look that found each feature changed, and the feature; None if it is gone."""
+
+    async def since(self, cursor: str, index: int = 0) -> FeatureChanges | Problem:
+        """The changes after a cursor, up to the log `index` at least; all for a foreign cursor."""
+        if index and (problem := await self._views.reached(index)) is not None:
+            return problem
+        async with self._looking:
+            if self._here.now() - self._looked_s >= _FRESH_S or self._index < index:
+                await self._look()
+        start, _, look = cursor.rpartition(".")
+        whole = start != self._start or not look.isdecimal() or int(look) > self._looks
+        seen = 0 if whole else int(look)
+        news = {name: view for name, (at, view) in self._features.items() if at > seen}
+        return FeatureChanges(
+            f"{self._start}.{self._looks}",
+            whole,
+            [view for name in sorted(news) if (view := news[name]) is not None],
+            [] if whole else [name for name, view in news.items() if view is None],
+            self._index,
+        )
+
+    async def _look(self) -> None:
+        """Make the list anew. Nothing is changed before its end: the reader may go away."""
+        index, listed = self._here.state.index, self._views.features()
+        views = (listed if isinstance(listed, FeatureList) else await listed).features
+        there = {view.feature for view in views}
+        news: dict[str, FeatureView | None] = {
+            name: None for name, (_, view) in self._features.items() if view and name not in there
+        }
+        for number, view in enumerate(views, 1):
+            _, before = self._features.get(view.feature, (0, None))
+            if before is None or before != replace(view, index=before.index):
+                news[view.feature] = view
+            if not number % _AT_ONCE:
+                await asyncio.sleep(0)  # Checkouts have their turn.
+        self._looks += 1
+        self._features.update((name, (self._looks, view)) for name, view in news.items())
+        self._looked_s, self._index = self._here.now(), index

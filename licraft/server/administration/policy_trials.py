@@ -1,0 +1,46 @@
+"""Tries a policy on those who have seats now, and installs nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime
+
+from licraft.core.outcomes import Code
+from licraft.errors import TextError
+from licraft.monitoring.policy_preview import PolicyPreview
+from licraft.policies.policy import read_policy
+from licraft.policies.preview import preview
+from licraft.server.administration.views import Views
+from licraft.server.log.here import Here
+from licraft.texts import composed
+from licraft.wire import AuthorizationList, FeatureList, PolicyRequest, Problem
+
+
+class PolicyTrials:
+    """The trials of one server, one at a time: a large policy takes seconds."""
+
+    def __init__(self, here: Here, views: Views) -> None:
+        self._here = here
+        self._views = views
+        self._turn = asyncio.Lock()
+
+    async def preview(self, request: PolicyRequest) -> PolicyPreview | Problem:
+        """Find a policy's likely mistakes, and the holders whom each rule would refuse."""
+        async with self._turn:
+            try:
+                policy = await asyncio.to_thread(read_policy, composed(request.text))
+            except TextError as fault:
+                return Problem(400, Code.INVALID_REQUEST, str(fault), field="text")
+            listed = self._views.features()
+            features = (listed if isinstance(listed, FeatureList) else await listed).features
+            lists = {"": await self._holders("")}
+            if lists[""].truncated:
+                used = [view.feature for view in features if view.in_use]
+                lists = {feature: await self._holders(feature) for feature in used}
+            now = datetime.fromtimestamp(self._here.clock.wall(), UTC)
+            return await asyncio.to_thread(preview, policy, features, lists, now)
+
+    async def _holders(self, feature: str) -> AuthorizationList:
+        found = await self._views.authorizations(feature, None, None)
+        assert isinstance(found, AuthorizationList)  # Only the name of a server can be wrong.
+        return found

@@ -1,0 +1,58 @@
+"""A checkout keeps the moment at which it was first granted, wherever it goes."""
+
+import pytest
+from support.scenario_calls import keep, take
+
+from licraft.testing import InProcessPool
+
+
+async def holder(pool, at):
+    (found,) = (await pool.server(at).authorizations("cad", None, at)).authorizations
+    return found
+
+
+async def move(pool, token, to):
+    """Send heartbeats to a server until it has the checkout; returns the token from then on."""
+    for _ in range(100):
+        if pool.server(to).lease.acts():
+            result = await keep(pool, to, token)
+            if result.ttl is not None:
+                return result.token or token
+        await pool.advance(0.25)
+    raise AssertionError(f"the checkout never came to {to}")
+
+
+@pytest.mark.parametrize("why", ["drained", "drained after a restart of the other", "killed"])
+async def test_since_stays_when_a_checkout_moves(why):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 3})
+        token = await take(pool, "alpha")
+        first = (await holder(pool, "alpha")).granted_at
+        await pool.advance(15.0)
+        if "restart" in why:
+            await pool.stop("beta")
+            pool.start("beta")
+            await pool.until(pool.serving, "beta is back")
+        if why == "killed":
+            pool.crash("alpha")
+        else:
+            await pool.server("beta").drain("alpha", on=True)
+        token = await move(pool, token, "beta")
+        assert (await holder(pool, "beta")).granted_at == first
+
+        await pool.advance(5.0)
+        if why != "killed":
+            pool.crash("beta")
+        await move(pool, token, "gamma")
+        assert (await holder(pool, "gamma")).granted_at == first
+
+
+async def test_a_new_checkout_has_its_own_moment():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 1})
+        token = await take(pool, "alpha")
+        first = (await holder(pool, "alpha")).granted_at
+        await pool.advance(15.0)
+        await pool.checkin("alpha", token)
+        await take(pool, "alpha")
+        assert (await holder(pool, "alpha")).granted_at > first

@@ -1,0 +1,127 @@
+"""People learn whom to ask, and ask a holder for its seat."""
+
+import pytest
+from support.scenario_calls import beat, keep, refused, take
+
+from licraft.core.codec import decode_state
+from licraft.monitoring.asks import Ask, AskRequest
+from licraft.monitoring.events import EventKind
+from licraft.pool_bodies import PoolSettings
+from licraft.server.administration.asks import PER_ADDRESS
+from licraft.server.clients.access_rules import CALLER
+from licraft.server.events.nameless import Nameless
+from licraft.testing import InProcessPool
+from licraft.wire import CheckoutRequest, CheckoutsRequest, ClientInfo
+
+PAUSE_S = 40.0
+
+
+async def check(server, feature):
+    return await server.check(feature, 1, "", "ann", "ws1")
+
+
+async def test_denials_and_checks_name_the_contact_of_the_feature_or_else_of_the_pool():
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 1, "sim": 1})
+        await take(pool, "alpha")
+        assert "ask:" not in (await refused(pool, "beta")).detail
+        named = PoolSettings(contact=" Erika,\n\x1b4711 ", contacts={"cad": "the CAD team"})
+        seen = await pool.server("alpha").set_pool(named)
+        assert (seen.contact, seen.contacts) == ("Erika, 4711", {"cad": "the CAD team"})
+        await pool.advance(1.0)
+        beta = pool.server("beta")
+        assert (await refused(pool, "beta")).detail.endswith("in use; ask: the CAD team")
+        _, both = await pool.checkout_all("beta", CheckoutsRequest({"cad": 1, "sim": 1}))
+        assert both.detail.count("; ask: the CAD team") == 1
+        _, unknown = await pool.checkout("beta", CheckoutRequest("mesh"))
+        assert unknown.detail.endswith("; ask: Erika, 4711")
+        assert (await check(beta, "cad")).contact == "the CAD team"
+        assert (await check(beta, "sim")).contact == "Erika, 4711"
+
+        assert (await beta.set_pool(PoolSettings(contacts={"cda": "x"}))).status == 404
+        await beta.set_pool(PoolSettings(contacts={"cad": ""}))
+        assert (await check(beta, "cad")).contact == "Erika, 4711"
+
+
+async def test_a_new_pool_goes_on_with_the_contacts_and_what_is_public():
+    async with InProcessPool(1) as lost:
+        await lost.install({"cad": 1})
+        settings = PoolSettings(contact="Erika", contacts={"cad": "Bo"}, public=True)
+        await lost.server("alpha").set_pool(settings)
+        saved = await lost.server("alpha").saved()
+        assert decode_state(saved.state.encode()).contact("cad") == "Bo"
+    async with InProcessPool(1) as new:
+        assert await new.server("alpha").restore(saved) is None
+        seen = new.server("alpha").pool()
+        assert (seen.contact, seen.contacts) == ("Erika", {"cad": "Bo"})
+        assert (seen.public, seen.public_names) == (True, False)
+
+
+async def held(pool, at, user="ann"):
+    _, seat = await pool.checkout(at, CheckoutRequest("cad", client=ClientInfo(user=user)))
+    return seat
+
+
+@pytest.mark.parametrize("asked_at", ["alpha", "gamma"])
+async def test_the_holder_alone_hears_of_an_ask_also_after_a_move(asked_at):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 9})
+        seat, other = await held(pool, "alpha"), await held(pool, "alpha", "carl")
+        ask = await pool.server(asked_at).asks.make(AskRequest(seat.id, "bob\x1b", "at\n11 <b>"))
+        assert (ask.client.user, ask.by, ask.note) == ("ann", "bob", "at 11 <b>")
+        await pool.advance(1.0)
+        told = (await beat(pool, "alpha", seat.token)).ask
+        assert (told.id, told.by, told.note) == (ask.id, "bob", "at 11 <b>")
+        assert (await beat(pool, "alpha", other.token)).ask is None
+        assert pool.server("beta").asks.listed("cad", "ann").asks == [ask]
+        assert pool.server("beta").asks.listed("cad", "carl").asks == []
+
+        moved = await keep(pool, "beta", seat.token)
+        await pool.advance(1.0)
+        again = await beat(pool, "beta", moved.token)
+        assert (again.status, again.ask) == ("renewed", told)
+
+
+async def test_a_holder_is_asked_once_in_a_while_at_whichever_server(monkeypatch):
+    monkeypatch.setattr("licraft.server.administration.asks.PAUSE_S", PAUSE_S)
+    async with InProcessPool(3, ttl_s=PAUSE_S) as pool:
+        await pool.install({"cad": 9})
+        seat = await held(pool, "alpha")
+        alpha, plain = pool.server("alpha"), pool.server("alpha").heartbeat
+        await pool.server("beta").asks.make(AskRequest(seat.id, "bob"))
+        await pool.advance(PAUSE_S / 2)
+        await beat(pool, "alpha", seat.token)
+        for name in pool.running:
+            refusal = await pool.server(name).asks.make(AskRequest(seat.id, "eve"))
+            assert refusal.detail.startswith("this holder has been asked already")
+            assert refusal.retry_after == pytest.approx(PAUSE_S / 2, abs=2)
+        await pool.advance(PAUSE_S / 2 + 2)
+        assert alpha.heartbeat == plain  # Heartbeats cost what they did.
+        assert (await beat(pool, "alpha", seat.token)).ask is None
+        assert isinstance(await alpha.asks.make(AskRequest(seat.id, "eve")), Ask)
+
+
+async def test_one_machine_asks_only_some_holders():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 20})
+        asks = pool.server("alpha").asks
+        *seats, last = [await held(pool, "alpha") for _ in range(PER_ADDRESS + 1)]
+        CALLER.set("10.0.0.7")
+        for number, seat in enumerate(seats):
+            assert isinstance(await asks.make(AskRequest(seat.id, f"name {number}")), Ask)
+        assert "this machine has asked" in (await asks.make(AskRequest(last.id, "bob"))).detail
+        CALLER.set("10.0.0.8")
+        assert (await asks.make(AskRequest("none", "bob"))).status == 404
+        assert (await asks.make(AskRequest(last.id, " \n"))).status == 400
+        assert isinstance(await asks.make(AskRequest(last.id, "bob")), Ask)
+
+
+async def test_a_usage_log_without_names_has_none_of_an_ask():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 1})
+        alpha, seat = pool.server("alpha"), await held(pool, "alpha")
+        await alpha.asks.make(AskRequest(seat.id, "bob", "carl needs it"))
+        (event,) = [t.event for t in alpha.events.after(0) if t.event.kind is EventKind.ASKED]
+        assert event.text == "bob asks ann for cad: carl needs it"
+        kept = repr(Nameless().without_names(event))
+        assert [name for name in ("ann", "bob", "carl") if name in kept] == []
