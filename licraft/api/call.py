@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from licraft.api.access import Access
+from licraft.api.roles import Also
 from licraft.core.outcomes import Code
 from licraft.pool_bodies import SavedUsage
 from licraft.server.license_server import LicenseServer
@@ -17,6 +18,8 @@ from licraft.wire import (
     PolicyRequest,
     SavedPool,
 )
+
+_HARMLESS = ("preview_license", "preview_policy", "ask")
 
 Ask = Callable[[LicenseServer, Any, Mapping[str, str]], Any]
 """Asks the license server, with the decoded body and the parameters.
@@ -55,6 +58,14 @@ class Call:
     parameters: tuple[Parameter, ...] = ()
     media: str = "application/json"
     """The media type of the answer."""
+    also: Also = Also.NOBODY
+    """Who may make it beside those with the tokens of `access`; see `others`."""
+
+    @property
+    def others(self) -> Also:
+        """`also`, or else the readers if the call changes nothing of the pool."""
+        looks = (self.method == "GET" and self.name != "saved") or self.name in _HARMLESS
+        return Also.READERS if looks and self.also is Also.NOBODY else self.also
 
     @property
     def max_body_bytes(self) -> int:

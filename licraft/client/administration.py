@@ -29,6 +29,12 @@ from licraft.client.hints import BookingView, Concatenate, OfflineView, P
 from licraft.client.hints import OfflineSeat as OfflineSeat  # `get_type_hints` looks for it here.
 from licraft.client.paths import asking, at_index, path_of
 from licraft.errors import ClientError, InvalidRequest, NotAuthorized
+from licraft.monitoring.administrators import (
+    AdministratorList,
+    AdministratorRequest,
+    AdministratorToken,
+    AdministratorView,
+)
 from licraft.monitoring.asks import Ask, AskList, AskRequest
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
@@ -276,6 +282,19 @@ class AsyncPoolCalls(ABC):
         request = PoolSettings(ttl, shown_as, contact, named, public, public_names)
         return await self._change("PUT", "/v1/pool", PoolView, request)
 
+    async def administrators(self) -> list[AdministratorView]:
+        """The people who have tokens of their own."""
+        return (await self._request("GET", "/v1/administrators", AdministratorList)).administrators
+
+    async def add_administrator(self, name: str, role: str) -> AdministratorToken:
+        """Make a token for a person whose `role` is `reads` or `administers`."""
+        request = AdministratorRequest(name, role)
+        return await self._change("POST", "/v1/administrators", AdministratorToken, request)
+
+    async def remove_administrator(self, name: str) -> None:
+        """Withdraw a person's token."""
+        await self._change("DELETE", path_of("administrators", name), type(None))
+
     async def lead(self, server: str) -> LeaderAnswer:
         """Make `server` the leader, and wait until it leads."""
         return await self._change("POST", "/v1/leader", LeaderAnswer, LeaderRequest(server))
@@ -483,6 +502,9 @@ class PoolCalls(ABC):
     add_code = blocking(AsyncPoolCalls.add_code)
     set_clock = blocking(AsyncPoolCalls.set_clock)
     set_pool = blocking(AsyncPoolCalls.set_pool)
+    administrators = blocking(AsyncPoolCalls.administrators)
+    add_administrator = blocking(AsyncPoolCalls.add_administrator)
+    remove_administrator = blocking(AsyncPoolCalls.remove_administrator)
     lead = blocking(AsyncPoolCalls.lead)
     add_server = blocking(AsyncPoolCalls.add_server)
     remove_server = blocking(AsyncPoolCalls.remove_server)

@@ -51,6 +51,26 @@ class SetPool(Command):
 
 
 @dataclass(frozen=True, slots=True)
+class AddAdministrator(Command):
+    """Accept the access token with this SHA-256 as that of a person."""
+
+    SINCE: ClassVar[int] = 3
+
+    name: str
+    role: str
+    sha256: str
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveAdministrator(Command):
+    """Withdraw a person's access token."""
+
+    SINCE: ClassVar[int] = 3
+
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
 class ForgetTtl(Command):
     """Note that no client relies on a longer `ttl` from before the change at this log index."""
 

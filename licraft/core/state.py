@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from datetime import date
 from enum import StrEnum
 
+from licraft.core.administrators import Administrator
 from licraft.core.audit import AuditTail
 from licraft.core.kept import Booking, Kept
 from licraft.core.license import NO_LICENSE, LicenseFile
@@ -168,6 +169,8 @@ class PoolState:
     """Whether everybody may see the seats without a token."""
     public_names: bool = field(default=False, metadata=since(3))
     """Whether they may see the names of users and machines, too."""
+    administrators: dict[str, Administrator] = field(default_factory=dict, metadata=since(3))
+    """By name. They are not saved with the pool: a withdrawn token must not come back."""
 
     @property
     def relied_s(self) -> float:

@@ -28,6 +28,7 @@ from licraft.core.site_commands import ServeFirst
 from licraft.core.state import PoolState
 from licraft.errors import DataError
 from licraft.replication.engine import Engine
+from licraft.server.administration.administrators import Administrators
 from licraft.server.administration.asks import Asks, Heartbeat
 from licraft.server.administration.audit_log import AuditLog
 from licraft.server.administration.changes import Changes
@@ -345,6 +346,7 @@ class LicenseServer:
         self.add_code = changes.add_code
         self.set_clock = changes.set_clock
         self.set_pool = changes.set_pool
+        self.administrators = Administrators(here, changes)
         self.distribute = changes.distribute
         self.add_allocations = changes.add_allocations
         self.bound_borrowing = changes.bound_borrowing

@@ -49,6 +49,7 @@ from licraft.core.commands import (
 from licraft.core.license import LicenseCode, LicenseFile
 from licraft.core.policy import PolicyFile
 from licraft.core.site_commands import (
+    AddAdministrator,
     ChangeBooking,
     EndBooking,
     EndKept,
@@ -62,6 +63,7 @@ from licraft.core.site_commands import (
     NoteRights,
     NoteTrouble,
     PlanBooking,
+    RemoveAdministrator,
     RestorePool,
     ReturnBooked,
     ServeFirst,
@@ -193,6 +195,8 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
         st.none() | st.booleans(),
         st.none() | st.booleans(),
     ),
+    AddAdministrator: st.builds(AddAdministrator, texts, texts, texts),
+    RemoveAdministrator: st.builds(RemoveAdministrator, texts),
     ForgetTtl: st.builds(ForgetTtl, integers),
     NoteTrouble: st.builds(
         NoteTrouble,

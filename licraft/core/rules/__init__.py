@@ -6,6 +6,7 @@ not fit the state changes nothing, whatever it says.
 """
 
 from licraft.core.rules import (
+    administrators,
     audited,
     bookings,
     borrows,
@@ -27,6 +28,7 @@ from licraft.core.rules.registry import RULES
 
 __all__ = [
     "RULES",
+    "administrators",
     "audited",
     "bookings",
     "borrows",

@@ -22,7 +22,7 @@ from licraft.core.outcomes import DONE, Outcome
 from licraft.core.policy import PolicyFile
 from licraft.core.rules.pool_clock import LAST_SECOND
 from licraft.core.rules.registry import RULES, applies
-from licraft.core.site_commands import InstallPolicy, SetPool
+from licraft.core.site_commands import AddAdministrator, InstallPolicy, RemoveAdministrator, SetPool
 from licraft.core.state import PoolState
 
 MAX_TEXT = 400
@@ -87,6 +87,9 @@ def _described(state: PoolState, command: Command) -> dict[str, str]:
             "public": _text(state.public),
             "public names": _text(state.public_names),
         }
+    if isinstance(command, AddAdministrator | RemoveAdministrator):
+        known = state.administrators.get(command.name)
+        return {"role": known.role if known else ""}
     if isinstance(command, SetClock):
         return {"clock": _pool_time(state)}
     feature = getattr(command, "feature", None)

@@ -161,7 +161,7 @@ class Changes:
         if policy.number > self._here.state.policy.number:
             await self._announce(request.text)
         file = PolicyFile(policy.number, request.text, policy.overdraft)
-        outcome = await self._commit(InstallPolicy(file, policy.counts))
+        outcome = await self.commit(InstallPolicy(file, policy.counts))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is Effect.REFUSED:
@@ -175,7 +175,7 @@ class Changes:
             saved = await asyncio.to_thread(decode_state, request.state.encode())
         except CodecError as fault:
             return Problem(400, Code.INVALID_REQUEST, f"no saved pool: {fault}", field="state")
-        outcome = await self._commit(RestorePool(saved))
+        outcome = await self.commit(RestorePool(saved))
         if isinstance(outcome, Problem) or outcome.effect is Effect.DONE:
             return outcome if isinstance(outcome, Problem) else None
         state = self._here.state
@@ -202,7 +202,7 @@ class Changes:
 
     async def set_clock(self) -> ClockAnswer | Problem:
         """Set the pool clock back to this server's wall clock, as far as that is allowed."""
-        outcome = await self._commit(SetClock(self._time.wall_s))
+        outcome = await self.commit(SetClock(self._time.wall_s))
         if isinstance(outcome, Problem):
             return outcome
         return ClockAnswer(iso(self._here.state.time_s), self._here.state.index)
@@ -237,7 +237,7 @@ class Changes:
         named = named if request.contact is None else {"": request.contact, **named}
         contacts = tuple((feature, one_line(text)) for feature, text in named.items())
         public = request.public, request.public_names
-        outcome = await self._commit(SetPool(request.ttl, request.shown_as, contacts, *public))
+        outcome = await self.commit(SetPool(request.ttl, request.shown_as, contacts, *public))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is not Effect.DONE:
@@ -250,7 +250,7 @@ class Changes:
         """Have `server` lead the pool, and wait until it does."""
         if server not in self._here.state.servers:
             return await self._refusal() or self._unknown_server(server)
-        outcome = await self._commit(PreferLeader(server))
+        outcome = await self.commit(PreferLeader(server))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is not Effect.DONE:
@@ -280,7 +280,7 @@ class Changes:
 
     async def drain(self, server: str, *, on: bool) -> ServerAnswer | Problem:
         """Begin to drain a server, or end that; what it holds moves away later."""
-        outcome = await self._commit(Drain(server, on))
+        outcome = await self.commit(Drain(server, on))
         if isinstance(outcome, Problem):
             return outcome
         member = self._here.state.servers.get(server)
@@ -298,7 +298,7 @@ class Changes:
         except SettingsError as fault:
             return Problem(400, Code.INVALID_REQUEST, str(fault), field="peer")
         member = Member(request.name, request.api, request.peer)
-        outcome = await self._commit(AddServer(member))
+        outcome = await self.commit(AddServer(member))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.code == Code.LIMIT_REACHED:
@@ -313,7 +313,7 @@ class Changes:
 
     async def remove_server(self, name: str) -> ServerAnswer | Problem:
         """Begin to remove a server; it is gone when no client can rely on its seats."""
-        outcome = await self._commit(RemoveServer(name))
+        outcome = await self.commit(RemoveServer(name))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.code == Code.NOT_FOUND:
@@ -358,7 +358,7 @@ class Changes:
         known = self._grants.record.get(id) or await self._reports.find(
             self._here.state.servers, id
         )
-        outcome = await self._commit(RemoveAuthorization(id, _holder(known)))
+        outcome = await self.commit(RemoveAuthorization(id, _holder(known)))
         if isinstance(outcome, Problem):
             return outcome
         # A checkout that is moving is at no server for a moment.
@@ -377,12 +377,12 @@ class Changes:
         kept = self._here.state.kept.get(id)
         if kept is None or kept.purpose is not KeptFor.OFFLINE:
             return Problem(404, Code.NOT_FOUND, f"no seats with the id {id} are offline")
-        outcome = await self._commit(EndKept(id, kept.feature, End.WRITTEN_OFF))
+        outcome = await self.commit(EndKept(id, kept.feature, End.WRITTEN_OFF))
         return outcome if isinstance(outcome, Problem) else None
 
     async def serve_first(self, id: str, who: str) -> Problem | None:
         """Have a client that waits for seats served before all others; None when that is done."""
-        outcome = await self._commit(ServeFirst(id, who))
+        outcome = await self.commit(ServeFirst(id, who))
         return outcome if isinstance(outcome, Problem) else None
 
     async def distribute(self, feature: str, request: DistributionRequest) -> FeatureView | Problem:
@@ -451,7 +451,7 @@ class Changes:
 
         `exceeds` puts into words that there are fewer seats than the change needs.
         """
-        outcome = await self._commit(command)
+        outcome = await self.commit(command)
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is Effect.DONE:
@@ -478,7 +478,7 @@ class Changes:
 
     # -- committing ------------------------------------------------------------------------
 
-    async def _commit(self, command: Command) -> Outcome | Problem:
+    async def commit(self, command: Command) -> Outcome | Problem:
         """Commit a command; returns its outcome, or why there is none."""
         refusal = await self._refusal()
         if refusal is not None:

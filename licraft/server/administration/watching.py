@@ -16,7 +16,7 @@ import msgspec
 from licraft.core.outcomes import Code
 from licraft.monitoring.events import EventKind, PoolEvent
 from licraft.people import is_user
-from licraft.server.events.stream import Cursor, Events
+from licraft.server.events.stream import Cursor, Events, Told
 from licraft.wire import Problem
 
 MAX_WATCHERS = 200
@@ -25,18 +25,30 @@ _PER_LOOK = 1000
 _COMMENT_S = 15.0
 """How often a quiet stream says that it is there: proxies end connections that are silent."""
 
+Shown = Callable[[PoolEvent], PoolEvent | None]
+"""Makes of an event the part that a watcher may see, or None."""
+
 
 @dataclass(frozen=True, slots=True)
 class Filter:
     """What a watcher wants; an empty field stands for all."""
 
-    kinds: frozenset[str] = frozenset()
-    feature: str = ""
-    user: str = ""
-    server: str = ""
+    kinds: frozenset[str]
+    feature: str
+    user: str
+    server: str
+    shown: Shown
 
-    def takes(self, event: PoolEvent) -> bool:
+    def line(self, told: Told) -> bytes:
+        """An event that it takes, as the watcher sees it."""
+        event = self.shown(told.event)
+        return told.line if event is told.event else msgspec.json.encode(event)
+
+    def takes(self, whole: PoolEvent) -> bool:
         """Whether an event is wanted; one about missing events always is."""
+        event = self.shown(whole)
+        if event is None:
+            return False
         return event.kind is EventKind.MISSED or (
             (not self.kinds or event.kind in self.kinds)
             and self.feature in ("", event.feature)
@@ -54,7 +66,9 @@ class Watching:
         self._stopping = stopping
         self._watchers = 0
 
-    def watch(self, parameters: Mapping[str, str]) -> AsyncIterator[bytes] | Problem:
+    def watch(
+        self, parameters: Mapping[str, str], shown: Shown = lambda event: event
+    ) -> AsyncIterator[bytes] | Problem:
         """A stream of the events after those of `Last-Event-ID`, or from now on."""
         if self._watchers >= MAX_WATCHERS:
             detail = f"{MAX_WATCHERS} watch already: ask another server"
@@ -69,6 +83,7 @@ class Watching:
             parameters.get("feature", ""),
             parameters.get("user", ""),
             parameters.get("server", ""),
+            shown,
         )
         last = parameters.get("Last-Event-ID", "")
         try:
@@ -119,7 +134,7 @@ class Watching:
                     # Behind the event: who has that line has read the event, too.
                     place = self._place(at, cursor) if one is told[-1] else b""
                     kind = one.event.kind.encode()
-                    parts.append(b"event: %s\ndata: %s\n%s\n" % (kind, one.line, place))
+                    parts.append(b"event: %s\ndata: %s\n%s\n" % (kind, wanted.line(one), place))
                 if parts:
                     quiet_s = 0.0
                     yield b"".join(parts)

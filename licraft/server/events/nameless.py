@@ -15,7 +15,7 @@ from licraft.monitoring.events import EventKind, PoolEvent
 from licraft.people import common_part
 from licraft.wire import ClientInfo
 
-_WITH_TEXT = {
+WITH_TEXT = {
     *(EventKind.LEADER, EventKind.SERVER, EventKind.LICENSE, EventKind.MISSED),
     *(EventKind.BORROWED, EventKind.MOVED, EventKind.ADOPTED, EventKind.RECLAIMED),
 }
@@ -37,7 +37,7 @@ class Nameless:
         asker = self._asker(event.time[:10], client) if client is not None else ""
         if event.kind is EventKind.DENIED:
             self._denied.add(asker)
-        text = event.text if event.kind in _WITH_TEXT else ""
+        text = event.text if event.kind in WITH_TEXT else ""
         return replace(
             event,
             text=text,

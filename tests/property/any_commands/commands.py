@@ -323,6 +323,10 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of(None, False, True),
         s.one_of(None, False, True),
     ),
+    site.AddAdministrator: lambda s: site.AddAdministrator(
+        s.one_of("erika", s.new), "reads", s.new
+    ),
+    site.RemoveAdministrator: lambda s: site.RemoveAdministrator(s.one_of("erika", s.new)),
     site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
     site.NoteTrouble: lambda s: site.NoteTrouble(
         s.server.name,

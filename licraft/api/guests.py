@@ -1,0 +1,166 @@
+"""The calls of guests, who have no token, with the part of each answer that they may see.
+
+A guest never gets the call that others get, but one from here: a new call is closed to guests until
+it stands in these lists. Answers without names are made anew from the fields that name nobody.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from dataclasses import replace
+from inspect import isawaitable
+from typing import Any
+
+import msgspec
+
+from licraft.api.call import Ask, Call
+from licraft.api.roles import Also
+from licraft.core.outcomes import Code
+from licraft.monitoring.check import Check
+from licraft.monitoring.events import LINGERING, EventKind, EventList, PoolEvent
+from licraft.monitoring.queue import QueuedView, QueueList
+from licraft.server.administration.watching import Shown
+from licraft.server.events.nameless import WITH_TEXT
+from licraft.server.license_server import LicenseServer
+from licraft.wire import AuthorizationList, AuthorizationView, ClientInfo, PoolView, Problem
+
+_AS_THEY_ARE = ("features", "feature", "feature_changes", "history")
+_WITH_NAMES = (
+    *("list_authorizations", "queue", "denials", "check", "rules"),
+    *("offline", "bookings", "asks", "ask"),
+)
+_NAMELESS_PARAMETERS = {
+    *("name", "feature", "server", "count", "version", "limit", "index"),
+    *("kind", "last", "Last-Event-ID"),
+}
+"""By any other one a guest could find out whether somebody has seats."""
+_OF_SEATS = {
+    *(EventKind.GRANTED, EventKind.RETURNED, EventKind.EXPIRED, EventKind.REVOKED),
+    *(EventKind.WAITING, EventKind.REFUSED, EventKind.DENIED, EventKind.OFFLINE),
+}
+_MOST_HOLDERS = 1000
+_NOBODY = ClientInfo()
+_NO_NAMES = Problem(401, Code.NOT_AUTHORIZED, "to ask by a name needs an access token")
+
+
+def guest_calls(call: Call) -> Iterator[Call]:
+    """The forms of a call for guests, the one that shows most first."""
+    if call.name in _AS_THEY_ARE:
+        yield replace(call, also=Also.GUESTS)
+    if call.name in _WITH_NAMES:
+        yield replace(call, also=Also.GUESTS_WITH_NAMES)
+    if call.name == "events":
+        yield replace(call, ask=_watching(_public_event), also=Also.GUESTS_WITH_NAMES)
+    if (nameless := _nameless(call)) is not None:
+        yield replace(call, ask=_by_no_name(nameless), also=Also.GUESTS)
+
+
+def _nameless(call: Call) -> Ask | None:
+    """How a call is answered without names; None if it is not."""
+    if call.name == "events":
+        return _watching(_nameless_event)
+    if call.name == "list_authorizations":
+        return _changed(_some_holders, _nameless_holders)
+    changes: dict[str, Callable[[Any], Any]] = {
+        "pool": _public_pool,
+        "check": _nameless_check,
+        "queue": _nameless_queue,
+        "denials": lambda found: EventList(list(filter(None, map(_nameless_event, found.events)))),
+    }
+    return _changed(call.ask, changes[call.name]) if call.name in changes else None
+
+
+def _watching(shown: Shown) -> Ask:
+    return lambda server, _, given: server.watch(given, shown)
+
+
+def _by_no_name(ask: Ask) -> Ask:
+    def asked(server: LicenseServer, body: Any, given: Mapping[str, str]) -> Any:
+        return ask(server, body, given) if given.keys() <= _NAMELESS_PARAMETERS else _NO_NAMES
+
+    return asked
+
+
+def _changed(ask: Ask, change: Callable[[Any], Any]) -> Ask:
+    async def asked(server: LicenseServer, body: Any, given: Mapping[str, str]) -> Any:
+        found = ask(server, body, given)
+        found = await found if isawaitable(found) else found
+        return found if isinstance(found, Problem) else change(found)
+
+    return asked
+
+
+def _public_pool(pool: PoolView) -> PoolView:
+    """The pool without its trouble, which may name people, files and weak secrets."""
+    return msgspec.structs.replace(
+        pool,
+        servers=[msgspec.structs.replace(server, peer="") for server in pool.servers],
+        trouble=["there is trouble that an administrator should look at"] if pool.trouble else [],
+        advice=[],
+    )
+
+
+def _some_holders(server: LicenseServer, _: None, given: Mapping[str, str]) -> Awaitable[Any]:
+    limit = min(int(given.get("limit", _MOST_HOLDERS)), _MOST_HOLDERS)
+    return server.authorizations(given.get("feature"), None, given.get("server"), "", limit)
+
+
+def _nameless_holders(found: AuthorizationList) -> AuthorizationList:
+    holders = [
+        AuthorizationView(
+            _no_id(a.id), a.feature, a.count, _NOBODY, a.server, a.granted_at, a.last_heartbeat
+        )
+        for a in found.authorizations
+    ]
+    return AuthorizationList(holders, found.truncated, found.as_of)
+
+
+def _no_id(checkout: str) -> str:
+    """Programs and jobs choose ids: only the mark of lingering seats stays."""
+    return LINGERING if checkout.startswith(LINGERING) else ""
+
+
+def _nameless_queue(found: QueueList) -> QueueList:
+    waiting = [
+        QueuedView(w.place, "", w.feature, w.count, _NOBODY, w.server, w.since)
+        for w in found.waiting
+    ]
+    return QueueList(waiting, found.total, found.usual, found.silent)
+
+
+def _nameless_check(check: Check) -> Check:
+    """A check without holders, and without the reasons that quote a rule or name a holder."""
+    if check.granted or check.reason in (Code.NOT_LICENSED, Code.UNKNOWN_FEATURE):
+        detail = check.detail
+    elif check.reason == Code.NO_SEATS:
+        detail = f"{check.feature}: too few are free, {check.in_use} of {check.in_service} in use"
+    else:
+        detail = f"{check.feature}: a rule of the pool refuses it"
+    return msgspec.structs.replace(check, detail=detail, holders=[])
+
+
+def _public_event(event: PoolEvent) -> PoolEvent | None:
+    """An event, unless it is the business of administrators."""
+    public = event.kind in _OF_SEATS or event.kind in WITH_TEXT or event.kind is EventKind.ASKED
+    return event if public else None
+
+
+def _nameless_event(event: PoolEvent) -> PoolEvent | None:
+    if event.kind not in _OF_SEATS and event.kind not in WITH_TEXT:
+        return None
+    return PoolEvent(
+        event.id,
+        event.time,
+        event.kind,
+        event.server,
+        event.text if event.kind in WITH_TEXT else "",
+        "" if event.reason == Code.UNKNOWN_FEATURE else event.feature,  # Any text may be asked for.
+        event.count,
+        _no_id(event.checkout),
+        reason=event.reason,
+        other=event.other,
+        seconds=event.seconds,
+        place=event.place,
+        times=event.times,
+        licensed=event.licensed,
+    )

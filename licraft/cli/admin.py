@@ -1,0 +1,77 @@
+"""`licraft admin`: tokens for administrators, each with a name and a role."""
+
+from __future__ import annotations
+
+import click
+
+from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.output import Columns, print_json, print_table, printable, say
+from licraft.monitoring.administrators import ADMINISTERS, READS, AdministratorView
+
+_COLUMNS: Columns[AdministratorView] = {
+    "NAME": lambda each: each.name,
+    "ROLE": lambda each: each.role,
+    "SINCE": lambda each: each.since,
+}
+
+
+@click.group()
+def admin() -> None:
+    """Give administrators tokens of their own.
+
+    The audit log shows the name of such a token. The pool's two token files go on working.
+    """
+
+
+@admin.command()
+@click.argument("name")
+@click.option(
+    "--role",
+    type=click.Choice([READS, ADMINISTERS]),
+    required=True,
+    help="Who reads sees all, also reports and the audit log, and changes nothing.",
+)
+@pool_options
+def add(pool: PoolOptions, name: str, role: str) -> None:
+    """Make a token for a person, and print it once (administrator).
+
+    \b
+    licraft admin add erika --role administers --token-file admin.token
+    """
+    with pool.client() as client:
+        made = client.add_administrator(name, role)
+    pool.print(made, made.token)
+    if not pool.as_json:
+        say(f"give this token to {name}: the pool cannot show it again")
+
+
+@admin.command("list")
+@pool_options
+def list_(pool: PoolOptions) -> None:
+    """List the people who have a token (administrator).
+
+    \b
+    licraft admin list
+    """
+    with pool.client() as client:
+        found = client.administrators()
+    if pool.as_json:
+        print_json({"administrators": found})
+    elif found:
+        print_table(_COLUMNS, found)
+    else:
+        click.echo("nobody has a token of their own: `licraft admin add NAME` makes one")
+
+
+@admin.command()
+@click.argument("name")
+@pool_options
+def remove(pool: PoolOptions, name: str) -> None:
+    """Withdraw a person's token (administrator).
+
+    \b
+    licraft admin remove erika
+    """
+    with pool.client() as client:
+        client.remove_administrator(name)
+    pool.print({"removed": name}, f"the token of {printable(name)} is withdrawn")

@@ -1,0 +1,31 @@
+"""Gives people access tokens of their own, and withdraws them."""
+
+from __future__ import annotations
+
+from licraft.core.administrators import MAX_ADMINISTRATORS, Administrator
+from licraft.core.events import Event
+from licraft.core.outcomes import DONE, NO_EFFECT, Code, Outcome, refused
+from licraft.core.rules.registry import applies
+from licraft.core.site_commands import AddAdministrator, RemoveAdministrator
+from licraft.core.state import PoolState
+
+
+@applies(AddAdministrator)
+def add_administrator(state: PoolState, command: AddAdministrator, events: list[Event]) -> Outcome:
+    """Accept a token, unless the name has one."""
+    if not state.formed:
+        return NO_EFFECT
+    if command.name in state.administrators:
+        return refused(Code.INVALID_REQUEST)
+    if len(state.administrators) >= MAX_ADMINISTRATORS:
+        return refused(Code.LIMIT_REACHED)
+    state.administrators[command.name] = Administrator(command.role, command.sha256, state.time_s)
+    return DONE
+
+
+@applies(RemoveAdministrator)
+def remove_administrator(
+    state: PoolState, command: RemoveAdministrator, events: list[Event]
+) -> Outcome:
+    """Withdraw the token of a name."""
+    return DONE if state.administrators.pop(command.name, None) else refused(Code.NOT_FOUND)

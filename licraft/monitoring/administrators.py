@@ -1,0 +1,51 @@
+"""Administrators with tokens of their own, and what a caller may do."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+READS, ADMINISTERS = "reads", "administers"
+
+AdministratorName = Annotated[str, Meta(max_length=64, pattern=r"^[^\s/().][^\s/()]*$(?!\n)")]
+_Role = Annotated[str, Meta(pattern=r"^(reads|administers)$(?!\n)")]
+
+
+class AdministratorRequest(Struct, forbid_unknown_fields=True):
+    """`POST /v1/administrators`: a person who is to have a token."""
+
+    name: AdministratorName
+    role: _Role
+
+
+class AdministratorToken(Struct):
+    """A new token. The pool keeps only its SHA-256, so it is told this once."""
+
+    name: str
+    role: str
+    token: str
+
+
+class AdministratorView(Struct):
+    """A person who has a token."""
+
+    name: str
+    role: str
+    since: str
+
+
+class AdministratorList(Struct):
+    """`GET /v1/administrators`, by name."""
+
+    administrators: list[AdministratorView]
+
+
+class Me(Struct):
+    """`GET /v1/me`: who the caller is by its token, and what it may see."""
+
+    role: str
+    name: str
+    sees: bool
+    sees_names: bool
+    contact: str
