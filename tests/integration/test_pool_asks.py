@@ -1,0 +1,57 @@
+"""A colleague asks for a seat, and the holder's program hears of it."""
+
+import logging
+import subprocess
+import sys
+
+from support.processes import wait_for
+
+from licraft.client import Client
+
+pytest_plugins = ["support.pool_fixtures"]
+
+
+def test_a_program_is_told_once_and_keeps_its_seat(calm, caplog):
+    told, urls = [], list(calm.urls.values())
+    with Client(urls, calm.client, user="ann", host="ws1") as client:
+        seat = client.checkout("sim", on_asked=lambda *about: told.append(about))
+        asked = calm.licraft("ask", "sim", "--note", "at 11?", at="gamma", token=calm.client)
+        assert asked.stdout.startswith("ann on ws1 is asked for sim")
+        wait_for(lambda: told, 30, "the program is told")
+        heard = calm.holders("alpha", "?feature=sim")[0]["last_heartbeat"]
+        again = calm.licraft("ask", "sim", "--user", "ann", at="beta")
+        assert (again.returncode != 0, "asked already" in again.stderr) == (True, True)
+        wait_for(
+            lambda: calm.holders("alpha", "?feature=sim")[0]["last_heartbeat"] > heard,
+            30,
+            "another heartbeat has come",
+        )
+        assert seat.valid
+    (ask,) = calm.get("beta", "/v1/asks?feature=sim")["asks"]
+    assert told == [(seat, ask["by"], "at 11?")]
+    line = f"{ask['by']} asks for seat {seat.id} of sim: at 11?"
+    assert caplog.record_tuples.count(("licraft.client", logging.WARNING, line)) == 1
+
+
+def test_exec_prints_an_ask_as_one_line_of_text(calm, tmp_path):
+    environ = calm.environ | {"LICRAFT_SERVERS": calm.urls["alpha"], "LICRAFT_TOKEN": calm.client}
+    command, said = [sys.executable, "-m", "licraft", "exec", "cam", "--", "cat"], tmp_path / "said"
+    with (
+        said.open("w") as errors,
+        subprocess.Popen(command, env=environ, stdin=subprocess.PIPE, stderr=errors) as job,
+    ):
+        (holder,) = wait_for(lambda: calm.holders("beta", "?feature=cam"), 30, "it has the seat")
+        ask = {"checkout": holder["id"], "by": "bob", "note": "now\n\x1b[2J%s"}
+        assert calm.ask("beta", "POST", "/v1/asks", ask).status == 201
+        wait_for(lambda: "asks" in said.read_text(), 30, "it has printed the ask")
+    assert job.returncode == 0
+    assert said.read_text() == 'licraft: bob asks for your 1 seat of cam: "now [2J%s"\n'
+
+
+def test_why_names_the_contact(calm):
+    assert calm.licraft("ask", "cad").stderr == "licraft: nobody else has a seat of cad\n"
+    named = calm.licraft("pool", "set", "--contact", "Bo, 4711", "--feature", "cad", at="alpha")
+    assert named.stdout.endswith("whom to ask about cad: Bo, 4711\n")
+    why = calm.licraft("why", "cad", "-n", "500", at="alpha")
+    assert why.stdout.endswith("Whom to ask:       Bo, 4711\n")
+    calm.licraft("pool", "set", "--contact", "", "--feature", "cad")
