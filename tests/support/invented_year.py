@@ -1,7 +1,7 @@
 """A server whose usage log has an invented year up to yesterday, in days of UTC.
 
-On each day `cad` is wanted more than on the day a year before: at last 25 seats, of which 20 are
-licensed. Of `mesh` 27 of 40 are used, on Mondays; `sim` fits. Yesterday a policy denied carl, too.
+More and more of `cad` is wanted: at last 25 seats, while 20 are licensed.
+Of `mesh` 27 of 40 are used, on Mondays; `sim` fits. Yesterday a policy denied carl, too.
 """
 
 import itertools
@@ -11,6 +11,7 @@ from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
 
 import msgspec
+import pytest
 
 from licraft.monitoring.events import EventKind, PoolEvent, SeatChange
 from licraft.server.events.usage_files import UsageFiles
@@ -45,7 +46,7 @@ def _day(ago: int, morning: datetime) -> Iterator[tuple[int, EventKind, dict]]:
     if ago == _BOUGHT:
         yield -60, EventKind.LICENSE, {"licensed": {"cad": SeatChange(15, 20)}}
     seats = SEATS | {"cad": 20 if ago <= _BOUGHT else 15}
-    cad = 25 - ago // 28 - (ago - 1) % 3 * 2
+    cad = 25 - ago // 42 - (ago - 1) % 3 * 2
     wanted = {"cad": cad, "mesh": 27 * (morning.weekday() == 0), "sim": 6}
     for feature, people in wanted.items():
         for number in range(people):
@@ -76,6 +77,8 @@ def server_with(
     directory: Path, lines: Iterable[bytes], seats: Mapping[str, int] = SEATS, **start: str
 ) -> ServerPool:
     """A running pool of one, in UTC, that has always had these seats; the caller closes it."""
+    if (datetime.now(UTC) + timedelta(minutes=5)).date() > today():
+        pytest.skip("yesterday would be another day before the test ends")
     pool = ServerPool(directory, 1, ttl_s=120.0)
     pool.environ["TZ"] = "UTC"
     try:

@@ -114,6 +114,11 @@ def _step_back() -> None:
     with suppress(OSError):
         os.nice(_NICE)
     with suppress(OSError):
+        # Linux may share the processor among sessions first (sched(7), "The autogroup feature").
+        # In the server's session this process would use up the server's share.
+        os.setsid()
+        Path("/proc/self/autogroup").write_text(str(_NICE))
+    with suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")
     for kind, most in ((resource.RLIMIT_AS, MEMORY_BYTES), (resource.RLIMIT_CPU, PROCESSOR_S)):
         with suppress(OSError, ValueError):  # ValueError: the limit is lower already.
