@@ -2,15 +2,18 @@
 
 import { signal } from "./library.js";
 
-/** What is looked at: `feature` is undefined until somebody has chosen, and "" for none. */
+/**
+ * The view: its `page` ("" for the first one) and the parameters of the address. `feature` is
+ * undefined until somebody has chosen, and "" for none.
+ */
 export const view = signal(read(location.hash));
 
 addEventListener("hashchange", () => (view.value = read(location.hash)));
 
-export function address({ feature = "", ...rest }) {
+export function address({ page = "", feature = "", ...rest }) {
   const given = Object.entries(rest).filter(([, value]) => value);
   const query = given.length ? `?${new URLSearchParams(given)}` : "";
-  return `#/${feature && `feature/${encodeURIComponent(feature)}`}${query}`;
+  return `#/${feature ? `feature/${encodeURIComponent(feature)}` : page}${query}`;
 }
 
 /** Change the view. A step that is only typing leaves no trace in the browser's history. */
@@ -21,12 +24,15 @@ export function go(next, { typing = false } = {}) {
   view.value = read(to);
 }
 
+/** Change some parameters of the view, and keep the others. */
+export const adjust = (some, how) => go({ ...view.value, ...some }, how);
+
 function read(hash) {
   const [path, query] = hash.split(/\?(.*)/s);
   const parts = path.split("/");
   const rest = Object.fromEntries(new URLSearchParams(query || ""));
-  const chosen = hash ? "" : undefined;
-  return { ...rest, feature: parts[1] === "feature" ? text(parts[2]) : chosen };
+  if (parts[1] === "feature") return { ...rest, page: "", feature: text(parts[2]) };
+  return { ...rest, page: parts[1] || "", feature: hash ? "" : undefined };
 }
 
 function text(part = "") {

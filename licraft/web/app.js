@@ -1,123 +1,90 @@
 // The page: what it consists of, and what keeps it true.
 
-import { go, view } from "./address.js";
-import { READER, role, signedIn, signIn, signOut } from "./api.js";
+import { view } from "./address.js";
+import { mayAudit, role, seesFiles } from "./api.js";
 import { Events, Servers } from "./below.js";
-import { askForToken, TokenFields } from "./changes.js";
 import { followDenials } from "./denials.js";
 import { Dialog } from "./dialog.js";
-import { leaveSilentServer } from "./elsewhere.js";
+import { Done } from "./done.js";
+import { followServers } from "./elsewhere.js";
+import { Everybody } from "./everybody.js";
 import { Features } from "./features.js";
-import { figures, headline } from "./headline.js";
-import { Holders, useHolders } from "./holders.js";
-import { effect, html, printable, render, useState } from "./library.js";
-import { begin, features, names, pool, silentSince } from "./state.js";
-import { follow, live } from "./stream.js";
-import { moment } from "./words.js";
+import { Found } from "./found.js";
+import { Header, poolName } from "./header.js";
+import { headline } from "./headline.js";
+import { effect, html, printable, render, signal } from "./library.js";
+import { Log } from "./log.js";
+import { Policy } from "./policy.js";
+import { Say } from "./say.js";
+import { Settings } from "./settings.js";
+import { askForToken, SignIn } from "./signin.js";
+import { asOf, begin, pool, silentSince } from "./state.js";
+import { follow } from "./stream.js";
 
 const SEARCHED = 2;
 
+function Now() {
+  const find = (view.value.find || "").trim();
+  return html`<${Say} brief=${find.length >= SEARCHED} />
+    ${find.length >= SEARCHED && html`<${Found} search=${find} />`}
+    <${Features} />
+    <div class="below" tabindex="-1"><${Servers} /><${Events} /></div>`;
+}
+
+/** The view "Use", which is loaded when it is first looked at. */
+const loaded = signal(null);
+
+function Use() {
+  if (loaded.value) return html`<${loaded.value.Use} />`;
+  import("./use.js").then(
+    (module) => (loaded.value = module),
+    () =>
+      (loaded.value = {
+        Use: () => html`<p class="nothing">This view could not be loaded: reload the page.</p>`,
+      }),
+  );
+  return null;
+}
+
+/** Each view, and whether this role may see it. */
+const VIEWS = new Map([
+  ["holders", [Everybody, () => true]],
+  ["use", [Use, () => true]],
+  ["policy", [Policy, seesFiles]],
+  ["log", [Log, mayAudit]],
+  ["settings", [Settings, mayAudit]],
+]);
+
+const Closed = () =>
+  html`<h1 class="heading">This view needs another token</h1>
+    <button onClick=${askForToken}>Sign in</button>`;
+
 function Page() {
-  if (role.value === "") return html`<${SignIn} />`;
-  if (!pool.value) {
-    const silence = silentSince.value ? "The server does not answer. Trying again." : "";
-    return html`<main><p class="nothing" role="status">${silence}</p></main>`;
+  // A page that has a picture keeps it, whatever happens to the server or the token.
+  if (role.value === "" && !pool.value) return html`<${SignIn} />`;
+  if (!pool.value || role.value === undefined) {
+    const said = silentSince.value
+      ? "The server does not answer. Trying again."
+      : "Reading the pool…";
+    return html`<main><p class="nothing" role="status">${said}</p></main>`;
   }
-  const find = view.value.find || "";
-  return html`<${Head} find=${find} />
-    <main class=${silentSince.value ? "old" : ""}>
-      <${Say} />
-      ${find.length >= SEARCHED && html`<${People} search=${find} />`}
-      <${Features} />
-      <div class="below"><${Servers} /><${Events} /></div>
-    </main>
+  const [View, allowed] = VIEWS.get(view.value.page) ?? [Now, () => true];
+  const old = asOf.value || role.value === "";
+  return html`<${Header} />
+    <main class=${old ? "old" : ""}><${allowed() ? View : Closed} /></main>
+    <${Done} />
     <${Dialog} />`;
 }
 
-function Head({ find }) {
-  const { value: silent } = silentSince;
-  const state = live.value ? "live" : "connecting";
-  const since = `${pool.value.server} is silent since ${moment(silent, { seconds: true })}`;
-  return html`<header>
-    <b>${pool.value.shown_as || pool.value.pool}</b>
-    <small class="soft">licenses</small>
-    <input
-      type="search"
-      placeholder="Find a feature, user or machine"
-      aria-label="Find a feature, user or machine"
-      maxlength="100"
-      value=${find}
-      onInput=${(event) => go({ find: event.target.value }, { typing: true })}
-    />
-    <small class=${live.value && !silent ? "live" : "live lost"} role="status">
-      ${silent ? since : state}
-    </small>
-    ${role.value === READER && html`<button onClick=${askForToken}>Change the pool</button>`}
-    ${role.value !== READER && signedIn() && html`<button onClick=${signOut}>Sign out</button>`}
-  </header>`;
-}
-
-function Say() {
-  const known = features.value.filter(Boolean);
-  const { bad, rest } = headline(pool.value, known);
-  const { from } = view.value;
-  const { servers, server: own, trouble, advice = [] } = pool.value;
-  const left = servers.some(({ name }) => name === from);
-  return html`<section class="say">
-    <h1 aria-live="polite">${bad && html`<span class="bad">${bad}</span> `}${rest}</h1>
-    <p>${figures(pool.value, known)}</p>
-    <ul class="trouble">
-      ${left && html`<li key="/from">${from} did not answer, so ${own} shows the pool.</li>`}
-      ${trouble.map((line) => html`<li key=${line}>${line}</li>`)}
-      ${advice.map((line) => html`<li class="advice" key=${line}>${line}</li>`)}
-    </ul>
-  </section>`;
-}
-
-/** The people and machines that are searched for, whatever they hold. */
-function People({ search }) {
-  const found = useHolders("", search);
-  if (!found?.authorizations.length) return null;
-  return html`<section class="people">
-    <h3>Who was found</h3>
-    <${Holders} found=${found} label="Who was found" withFeature />
-  </section>`;
-}
-
-function SignIn() {
-  const [fault, setFault] = useState("");
-  const submit = (event) => {
-    event.preventDefault();
-    const { token, name } = event.target.elements;
-    signIn(token.value.trim(), name.value.trim()).catch((refused) => setFault(refused.message));
-  };
-  const { from } = view.value;
-  return html`<main class="signin">
-    <form onSubmit=${submit}>
-      <h1>This pool asks for an access token</h1>
-      <p class="soft">The one in client.token shows everything, the one in admin.token changes it too.</p>
-      ${
-        from &&
-        html`<p>
-          Another server did not answer, so you are here. A browser keeps a token for one server
-          alone.
-        </p>`
-      }
-      <${TokenFields} label="Access token" />
-      <p class="bad" role="alert">${fault}</p>
-      <button class="main">Show the pool</button>
-    </form>
-  </main>`;
-}
-
 effect(() => {
-  if (!pool.value || !names.value.length) return;
-  const { bad, rest } = headline(pool.value, features.value.filter(Boolean));
-  document.title = printable(`${pool.value.shown_as || pool.value.pool}: ${bad || rest}`);
+  document.documentElement.classList.toggle("wall", Boolean(view.value.wall));
+  if (!pool.value) return;
+  const { bad, rest } = headline();
+  document.title = printable(`${poolName()}: ${bad || rest}`);
 });
 
 render(html`<${Page} />`, document.body);
 begin();
 follow();
 followDenials();
-leaveSilentServer();
+followServers();

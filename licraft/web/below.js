@@ -1,43 +1,53 @@
 // Below the features: the servers, the license file, borrows, and what happens.
 
-import { ADMINISTRATOR, role } from "./api.js";
+import { address } from "./address.js";
+import { mayAudit, mayChange } from "./api.js";
 import { askToDrain } from "./changes.js";
+import { isHeard } from "./headline.js";
 import { html } from "./library.js";
 import { askForLicense } from "./license.js";
-import { features, pool } from "./state.js";
-import { events, live, sparing } from "./stream.js";
+import { features, granting, pool } from "./state.js";
+import { crowded, events, live, sparing } from "./stream.js";
 import { lingers, Who } from "./who.js";
-import { count, figure, moment } from "./words.js";
+import { count, dated, figure, moment } from "./words.js";
 
 const SHOWN = 15;
 const BORROWS = 8;
 
 export function Servers() {
-  const { servers, leader, license } = pool.value;
-  const may = role.value === ADMINISTRATOR;
+  const { servers, license } = pool.value;
   return html`<section aria-labelledby="servers">
     <h3 id="servers">Servers</h3>
-    <ul class="servers">
-      ${servers.map(
-        (server) => html`<li key=${server.name}>
-          <b>${server.name}</b>
-          <span class=${{ up: "soft", down: "bad" }[server.state] || "wait"}>
-            ${server.state === "up" ? server.name === leader && "leads" : server.state}
-          </span>
-          <span class="soft end">${figure(server.in_use)} of ${figure(server.allocated)} in use</span>
-          ${may && ["up", "draining"].includes(server.state) && html`<${Drain} server=${server} />`}
-        </li>`,
-      )}
-    </ul>
+    <${ServerList} all=${servers} />
     <${Borrows} />
     <h3>License</h3>
-    <ul>
+    <ul class="lines">
       <li>
         ${license.sequence ? `License file ${license.sequence}` : "No license is installed"}
-        ${may && html`<button class="end" onClick=${askForLicense}>Install or add</button>`}
+        ${mayChange() && html`<button class="end" onClick=${askForLicense}>Install or add</button>`}
       </li>
     </ul>
   </section>`;
+}
+
+export const ServerList = ({ all }) =>
+  html`<ul class="lines servers">
+    ${all.map(
+      (server) => html`<li key=${server.name}>
+        <b>${server.name}</b>
+        <${State} server=${server} />
+        <span class="soft end">${figure(server.in_use)} of ${figure(server.allocated)} in use</span>
+        ${mayChange() && granting.value && ["up", "draining"].includes(server.state) && html`<${Drain} server=${server} />`}
+      </li>`,
+    )}
+  </ul>`;
+
+function State({ server }) {
+  const { state, name } = server;
+  if (state === "down") return html`<span class="bad">down</span>`;
+  if (!isHeard(server)) return html`<span class="bad">not heard</span>`;
+  if (state !== "up") return html`<span class="wait">${state}</span>`;
+  return name === pool.value.leader && html`<span class="soft">leads</span>`;
 }
 
 function Drain({ server }) {
@@ -49,14 +59,12 @@ function Drain({ server }) {
 
 /** The borrows that still lack seats. */
 function Borrows() {
-  const open = features.value
-    .filter(Boolean)
-    .flatMap((seats) =>
-      seats.borrowing.open.map((borrow) => ({ ...borrow, feature: seats.feature })),
-    );
+  const open = features.value.flatMap((seats) =>
+    seats.borrowing.open.map((borrow) => ({ ...borrow, feature: seats.feature })),
+  );
   if (!open.length) return null;
-  return html`<h3>Borrowing</h3>
-    <ul>
+  return html`<h3>Borrowing${open.length > BORROWS && `: ${BORROWS} of ${figure(open.length)}`}</h3>
+    <ul class="lines">
       ${open.slice(0, BORROWS).map(
         (borrow) => html`<li key=${borrow.id + borrow.feature}>
           <span>
@@ -70,20 +78,30 @@ function Borrows() {
     </ul>`;
 }
 
+/** The audit log's line on a checkout that was taken back: the event `revoked` says it in words. */
+const REVOKED = /: remove authorization id=.*\(done\)$/s;
+
+const matters = ({ kind, checkout = "", text = "" }) =>
+  kind !== "refused" && !lingers(checkout) && !(kind === "administration" && REVOKED.test(text));
+
+function whyNone() {
+  if (crowded.value)
+    return "Too many are watching at this server. The seats above are read anew each few seconds.";
+  return live.value ? "Nothing yet." : "Nothing is heard.";
+}
+
 export function Events() {
-  const found = events.value
-    .filter((event) => event.kind !== "refused" && !lingers(event.checkout || ""))
-    .slice(0, SHOWN);
+  const found = events.value.filter(matters).slice(0, SHOWN);
   return html`<section aria-labelledby="events">
     <h3 id="events">What happens</h3>
-    <ul class="events">
+    <ul class="lines events">
       ${found.map(
         (event) => html`<li key=${event.id}>
           <time datetime=${event.time}>${moment(event.time, { seconds: true })}</time>
           <span><${Told} event=${event} /></span>
         </li>`,
       )}
-      ${!found.length && html`<li class="soft">${live.value ? "Nothing yet." : "Nothing is heard."}</li>`}
+      ${!found.length && html`<li class="soft">${whyNone()}</li>`}
     </ul>
     ${
       sparing.value &&
@@ -92,6 +110,7 @@ export function Events() {
         <button onClick=${() => (sparing.value = false)}>Show them</button>
       </p>`
     }
+    ${mayAudit() && html`<p class="small"><a href=${address({ page: "use", span: "yesterday" })}>Yesterday's denials</a></p>`}
   </section>`;
 }
 
@@ -107,8 +126,8 @@ const DID = {
 /** One event in words: what people did, or what the server says. */
 function Told({ event }) {
   const did = DID[event.kind];
-  if (!did || !event.feature)
-    return html`<bdi>${event.text || `${event.count} events are missing here`}</bdi>`;
+  if (event.kind === "missed") return `${event.count} events are missing here`;
+  if (!did || !event.feature) return html`<bdi>${dated(event.text || event.kind)}</bdi>`;
   const what = `${did} ${count(event.count, "seat")} of`;
   return html`<${Who} client=${event.client} /> ${what} <b>${event.feature}</b>`;
 }

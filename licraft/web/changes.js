@@ -1,47 +1,14 @@
-// What an administrator does here: give back a seat, share seats out, drain a server.
+// Small changes of the pool: serve somebody first, free kept seats, drain a server, set the clock.
 
-import { ask, signIn } from "./api.js";
+import { ask } from "./api.js";
 import { Change, open } from "./dialog.js";
-import { html, useState } from "./library.js";
-import { count, figure, moment } from "./words.js";
+import { html } from "./library.js";
+import { count, moment } from "./words.js";
 
 const path = encodeURIComponent;
 
-/** Ask for the administrator's token. */
-export function askForToken() {
-  open(
-    () => html`<${Change}
-      title="Change the pool"
-      does="Sign in"
-      act=${({ token, name }) => signIn(token.value.trim(), name.value.trim(), { toChange: true })}
-    >
-      <${TokenFields} label="Administrator's token (admin.token)" />
-    <//>`,
-  );
-}
-
-export const TokenFields = ({ label }) =>
-  html`<label>${label}<input name="token" type="password" autocomplete="off" required autofocus /></label>
-    <label>Your name, for the audit log<input name="name" maxlength="100" autocomplete="name" /></label>
-    <p class="soft">This tab keeps the token until it is closed. It is sent to this server alone.</p>`;
-
-/** End a checkout. */
-export function askToRevoke({ id, client, feature, count: seats }) {
-  const who = client.user || "this program";
-  open(
-    () => html`<${Change}
-      title=${`Take ${count(seats, "seat")} of ${feature} back from ${who}?`}
-      does="Take back"
-      harm
-      act=${() => ask(`v1/authorizations/${path(id)}`, { method: "DELETE" })}
-    >
-      <p>
-        ${client.app || "The program"}${client.host && ` on ${client.host}`} learns of it at its next
-        heartbeat, and may end without saving. Who waits gets the ${seats > 1 ? "seats" : "seat"} at once.
-      </p>
-    <//>`,
-  );
-}
+/** An `act` of one call without a body. */
+const call = (method, to, outcome) => () => ask(to, { method }).then(() => outcome);
 
 /** Have somebody who waits served before all others. */
 export function askToServeFirst({ id, client, feature, count: seats }) {
@@ -50,7 +17,7 @@ export function askToServeFirst({ id, client, feature, count: seats }) {
     () => html`<${Change}
       title=${`Serve ${who} first?`}
       does="Serve first"
-      act=${() => ask(`v1/queue/${path(id)}/first`, { method: "POST" })}
+      act=${call("POST", `v1/queue/${path(id)}/first`, { said: `${who} is first in the queue for ${feature}.` })}
     >
       <p>${who} gets the next ${count(seats, "seat")} of ${feature}. All others wait longer.</p>
     <//>`,
@@ -65,7 +32,7 @@ export function askToWriteOff({ id, client, feature, count: seats, until }) {
       title=${`Write off ${count(seats, "seat")} of ${feature}?`}
       does="Write off"
       harm
-      act=${() => ask(`v1/offline/${path(id)}`, { method: "DELETE" })}
+      act=${call("DELETE", `v1/offline/${path(id)}`, { said: `Wrote off ${count(seats, "seat")} of ${feature}: ${whose}.` })}
     >
       <p>
         Do this only if the machine is lost. Others get the ${seats > 1 ? "seats" : "seat"} at once,
@@ -82,7 +49,7 @@ export function askToEndBooking({ id, client }) {
       title=${`End the booking of job ${id}${client.user && ` of ${client.user}`}?`}
       does="End it"
       harm
-      act=${() => ask(`v1/bookings/${path(id)}`, { method: "DELETE" })}
+      act=${call("DELETE", `v1/bookings/${path(id)}`, { said: `The booking of job ${id} has ended.` })}
     >
       <p>
         Its idle seats are free at once, of all features. Programs that use some keep them. Those that
@@ -95,8 +62,9 @@ export function askToEndBooking({ id, client }) {
 /** Drain a server, or end that. */
 export function askToDrain({ name, state }) {
   const drains = state === "draining";
-  const act = () =>
-    ask(`v1/servers/${path(name)}/${drains ? "undrain" : "drain"}`, { method: "POST" });
+  const to = (drain) => `v1/servers/${path(name)}/${drain ? "drain" : "undrain"}`;
+  const said = drains ? `${name} grants seats again.` : `${name} is being drained.`;
+  const act = call("POST", to(!drains), { said, undo: call("POST", to(drains)) });
   open(
     () => html`<${Change}
       title=${drains ? `Have ${name} grant seats again?` : `Drain ${name}?`}
@@ -114,59 +82,12 @@ export function askToDrain({ name, state }) {
   );
 }
 
-/** Set the distribution of a feature, and when its servers borrow. */
-export const askToShare = (seats) => open(() => html`<${Shares} seats=${seats} />`);
-
-function Shares({ seats }) {
-  const names = Object.keys(seats.servers);
-  const now = names.map((name) => seats.servers[name].target ?? seats.servers[name].allocated);
-  const [shares, setShares] = useState(now);
-  const sum = shares.reduce((all, share) => all + share, 0);
-  const percent = seats.borrowing.threshold && Math.round(100 * seats.borrowing.threshold);
-  const act = async ({ threshold }) => {
-    const to = `v1/features/${path(seats.feature)}`;
-    if (shares.some((share, at) => share !== now[at]) || seats.servers[names[0]].target === null) {
-      const distribution = Object.fromEntries(names.map((name, at) => [name, shares[at]]));
-      await ask(`${to}/distribution`, { method: "PUT", body: { distribution } });
-    }
-    const wish = threshold.value ? Number(threshold.value) : null;
-    if (wish !== percent) {
-      await ask(`${to}/borrowing`, { method: "PUT", body: { threshold: wish && wish / 100 } });
-    }
-  };
-  const left = seats.deployed - sum;
-  const rest = left > 0 ? `: the other ${figure(left)} stay in the free pool` : "";
-  return html`<${Change} title=${`Distribution of ${seats.feature}`} does="Share out" act=${act}>
-    <p class="soft">Unused seats move at once, the others when they are given back. Nobody loses a seat.</p>
-    <div class="shares">
-      ${names.map(
-        (name, at) => html`<label key=${name}>
-          ${name}
-          <input
-            type="number"
-            name=${`share-${name}`}
-            min="0"
-            max=${seats.deployed}
-            required
-            value=${shares[at]}
-            onInput=${(event) => setShares(shares.with(at, event.target.valueAsNumber || 0))}
-          />
-        </label>`,
-      )}
-    </div>
-    <p class=${left < 0 ? "bad" : "soft"}>
-      ${count(sum, "seat")} of ${figure(seats.deployed)}${rest}
-    </p>
-    <label>
-      A server borrows when more than this share of its seats is in use, in per cent
-      <input
-        type="number"
-        name="threshold"
-        min="1"
-        max="100"
-        defaultValue=${percent ?? ""}
-        placeholder="as its configuration says"
-      />
-    </label>
-  <//>`;
+/** Set the pool's clock by that of the server that answers. */
+export function askToSetClock(server) {
+  const act = call("POST", "v1/clock", { said: `The pool's clock is set by that of ${server}.` });
+  open(
+    () => html`<${Change} title=${`Set the pool's clock by that of ${server}?`} does="Set it" act=${act}>
+      <p>Do this only if the clock of ${server} is right: it says ${moment()}. Licenses start and end by it.</p>
+    <//>`,
+  );
 }

@@ -1,14 +1,27 @@
 // One dialog at a time, for what changes the pool.
 
-import { Refused } from "./api.js";
+import { mayChange, Refused } from "./api.js";
+import { tell } from "./done.js";
 import { html, signal, useEffect, useRef, useState } from "./library.js";
-import { refresh } from "./state.js";
+import { signInBy, TokenFields } from "./token.js";
 
 /** What the dialog shows: a component, or null. */
 export const shown = signal(null);
 
-export const open = (component) => (shown.value = component);
-export const close = () => (shown.value = null);
+/** The button that has opened the dialog, and the list around it: a change may remove the button. */
+let opener;
+let around;
+
+export function open(component) {
+  opener = document.activeElement;
+  around = opener?.closest("[role=region], .open");
+  shown.value = component;
+}
+
+export function close() {
+  document.querySelector("dialog")?.close();
+  shown.value = null;
+}
 
 export function Dialog() {
   const place = useRef(null);
@@ -16,42 +29,51 @@ export function Dialog() {
   useEffect(() => {
     if (content) place.current.showModal();
   }, [content]);
+  const closed = ({ target }) => target.isConnected && !target.open && close();
   return (
     content &&
-    html`<dialog ref=${place} onClose=${close} aria-labelledby="dialog"><${content} /></dialog>`
+    html`<dialog ref=${place} onClose=${closed} aria-labelledby="dialog"><${content} /></dialog>`
   );
 }
 
 /**
- * A form that changes something. `act` gets its fields; the dialog closes when that is done, and
- * else says what the server has said. Without `does` there is nothing to be done yet.
+ * A form that changes something. `act` gets its fields, and returns what `tell` takes; the dialog
+ * closes then, and else says what the server has said. Without `does` there is nothing to be done yet.
+ * Unless it is for `anybody`, it asks for an administrator's token in place, and keeps what was typed.
  */
-export function Change({ title, does, act, harm, children }) {
+export function Change({ title, does, act, harm, anybody, children }) {
   const [fault, setFault] = useState("");
   const [busy, setBusy] = useState(false);
+  const allowed = anybody || mayChange();
+  const change = async (fields) => {
+    const outcome = await act(fields);
+    close();
+    const back = (harm && around) || opener;
+    back?.focus({ preventScroll: true });
+    tell(outcome ?? {}, back);
+  };
   const submit = async (event) => {
     event.preventDefault();
     setBusy(true);
+    setFault("");
     try {
-      await act(event.target.elements);
-      close();
-      await refresh();
+      const fields = event.target.elements;
+      await (allowed ? change(fields) : signInBy(fields, { toChange: true }));
     } catch (problem) {
-      setFault(
-        problem instanceof Refused
-          ? problem.message
-          : `No answer, so look whether it was done: ${problem.message}`,
-      );
+      const unknown = "No answer, so look whether it was done. Your text stays here.";
+      setFault(problem instanceof Refused ? problem.message : unknown);
     }
     setBusy(false);
   };
+  const button = allowed ? does : "Sign in";
   return html`<form onSubmit=${submit}>
     <h2 id="dialog">${title}</h2>
     ${children}
+    ${!allowed && html`<${TokenFields} label="An administrator's token" />`}
     <p class="bad" role="alert">${fault}</p>
     <div class="buttons">
       <button type="button" onClick=${close}>Cancel</button>
-      ${does && html`<button class=${harm ? "main harm" : "main"} disabled=${busy}>${does}</button>`}
+      ${button && html`<button class=${harm && allowed ? "main harm" : "main"} disabled=${busy}>${button}</button>`}
     </div>
   </form>`;
 }

@@ -1,42 +1,69 @@
 // One sentence about the pool, the worst thing first, and one with the figures.
 
-import { count, figure, listed, sentence, spelled } from "./words.js";
-import { unused, used, wanted } from "./state.js";
+import { role } from "./api.js";
+import {
+  asOf,
+  features,
+  featuresRead,
+  granting,
+  pool,
+  silentSince,
+  unused,
+  used,
+  wanted,
+} from "./state.js";
+import { count, figure, listed, moment, sentence, spelled } from "./words.js";
 
 const counts = (server) => !["joining", "removing"].includes(server.state);
 const isUp = (server) => server.state !== "down";
 
+/** Whether the server that answers hears another one. With a majority the pool's word counts. */
+export const isHeard = (server) =>
+  granting.value ? isUp(server) : (server.heard ?? server.name === pool.value.server);
+
 /** `cad is full.`, `cad and sim are full.` */
 const say = (names, one, many) => `${listed(names)} ${names.length > 1 ? many : one}.`;
 
-/** `bad` is the trouble, `rest` what else the sentence says; without trouble it is all `rest`. */
-export function headline(pool, features) {
-  const named = (test) => features.filter(test).map((seats) => seats.feature);
-  const servers = pool.servers.filter(counts);
+/** How many more servers may fail. */
+const spare = (servers) => servers.filter(isUp).length - (Math.floor(servers.length / 2) + 1);
 
-  if (!pool.leader && pool.state === "serving") {
+/** `bad` is the trouble, `rest` what else the sentence says; without trouble it is all `rest`. */
+export function headline() {
+  const { server, leader, license } = pool.value;
+  if (asOf.value || role.value === "") {
+    const rest = `This picture is of ${moment(asOf.value || undefined, { seconds: true })}.`;
+    if (role.value === "") return { bad: "The pool asks for a new token.", rest };
+    return { bad: silentSince.value ? `${server} is silent.` : "The seats cannot be read.", rest };
+  }
+  if (!granting.value) {
+    return { bad: "No seats are granted.", rest: `${server} hears no majority of the servers.` };
+  }
+  if (!leader) {
     const rest = "The others are choosing one, and grant seats meanwhile.";
     return { bad: "No server leads the pool.", rest };
   }
-  if (!pool.leader) {
-    const rest = `${pool.server} hears no majority of the servers.`;
-    return { bad: "No seats are granted.", rest };
-  }
-  if (!pool.license.sequence) {
+  if (!license.sequence) {
     return { bad: "No license is installed.", rest: "No program gets a seat." };
   }
+  const servers = pool.value.servers.filter(counts);
+  const seats = ofSeats();
+  const down = servers.filter((one) => !isUp(one)).map((one) => one.name);
+  if (!down.length) return seats;
+  const bad = say(down, "is down", "are down");
+  if (spare(servers) <= 0) return { bad: `${bad} No other server may fail.`, rest: seats.bad };
+  if (seats.waited) return { bad: `${seats.bad} ${bad}`, rest: seats.rest };
+  return { bad, rest: `${sentence(spelled(servers.length - down.length))} others go on.` };
+}
+
+/** The worst that is true of the features. */
+function ofSeats() {
+  if (!featuresRead.value) return { bad: "", rest: "Reading the features…" };
+  const named = (test) => features.value.filter(test).map((seats) => seats.feature);
   const waited = named(wanted);
   if (waited.length) {
-    const seats = features.reduce((sum, one) => sum + wanted(one), 0);
+    const seats = features.value.reduce((sum, one) => sum + wanted(one), 0);
     const rest = `${sentence(spelled(seats))} more ${seats > 1 ? "seats are" : "seat is"} waited for.`;
-    return { bad: say(waited, "is full", "are full"), rest };
-  }
-  const down = servers.filter((server) => !isUp(server)).map((server) => server.name);
-  if (down.length) {
-    const left = servers.filter(isUp).map((server) => server.name);
-    const others = `${sentence(spelled(left.length))} others go on.`;
-    const rest = left.length > 1 ? others : `Only ${left[0]} goes on.`;
-    return { bad: say(down, "is down", "are down"), rest };
+    return { bad: say(waited, "is full", "are full"), rest, waited };
   }
   const ended = named((seats) => seats.status !== "valid");
   if (ended.length) {
@@ -45,22 +72,22 @@ export function headline(pool, features) {
   const full = named((seats) => seats.deployed && !unused(seats) && !seats.reserved);
   if (full.length) return { bad: say(full, "is full", "are full"), rest: "Nobody waits." };
   const kept = named((seats) => seats.reserved && !unused(seats));
-  if (kept.length) {
-    return { bad: "", rest: `Only reserved seats of ${listed(kept)} are left.` };
-  }
-  return { bad: "", rest: "All is well: every feature has free seats." };
+  if (kept.length) return { bad: "", rest: `Only reserved seats of ${listed(kept)} are left.` };
+  const well = pool.value.trouble?.length ? "Every" : "All is well: every";
+  return { bad: "", rest: `${well} feature has free seats.` };
 }
 
 /** The servers and seats in figures. */
-export function figures(pool, features) {
-  const servers = pool.servers.filter(counts);
+export function figures() {
+  const servers = pool.value.servers.filter(counts);
   const all = servers.length;
-  const up = servers.filter(isUp).length;
-  const spare = up - (Math.floor(all / 2) + 1);
-  const taken = features.reduce((sum, seats) => sum + used(seats), 0);
-  const seats = features.reduce((sum, one) => sum + one.deployed, 0);
-  const inUse = `${figure(taken)} of ${count(seats, "seat")} are in use.`;
+  const up = servers.filter(isHeard).length;
+  if (!granting.value) return `${up} of ${all} servers heard. The seats below are as last agreed.`;
+  const taken = features.value.reduce((sum, seats) => sum + used(seats), 0);
+  const seats = features.value.reduce((sum, one) => sum + one.deployed, 0);
+  const inUse = featuresRead.value ? `${figure(taken)} of ${count(seats, "seat")} are in use.` : "";
   if (all === 1) return inUse;
   const first = up < all ? `${up} of ${all} servers are up` : `All ${all} servers are up`;
-  return `${first}, and ${spare > 0 ? spelled(spare) : "none"} may fail. ${inUse}`;
+  const mayFail = spare(servers) > 0 ? spelled(spare(servers)) : "none";
+  return `${asOf.value ? "Then: " : ""}${first}, and ${mayFail} may fail. ${inUse}`;
 }

@@ -1,66 +1,138 @@
-// Who holds seats: of one feature, or whoever is searched for.
+// Who holds seats: of one feature, of all, or those who are searched for.
 
-import { address } from "./address.js";
-import { ADMINISTRATOR, role } from "./api.js";
-import { useAsked } from "./asked.js";
-import { askToRevoke } from "./changes.js";
-import { html } from "./library.js";
+import { address, adjust, view } from "./address.js";
+import { mayChange, seesNames } from "./api.js";
+import { Unread, useAsked } from "./asked.js";
+import { askForSeat } from "./asks.js";
+import { html, useMemo, useState } from "./library.js";
+import { askToRevoke } from "./revoke.js";
+import { pool } from "./state.js";
+import { Table } from "./table.js";
 import { lingers } from "./who.js";
-import { moment, span } from "./words.js";
+import { count, figure, moment, seatsOf, span } from "./words.js";
 
 const FIRST = 200;
-const SILENT_S = 45;
+/** After this share of the ttl a program has missed two heartbeats. */
+const SILENT = 0.75;
 const OLD_MS = 10_000;
+const WHOLE_EACH_MS = 30_000;
 
-/** Who has held seats the longest, read anew when something happens to them. */
-export function useHolders(feature, search) {
+/**
+ * The holders, read anew when something happens to them: those of the longest standing, until
+ * somebody calls `showAll` or `all` are needed.
+ */
+export function useHolders(feature, search, { all = false } = {}) {
+  const topic = JSON.stringify([feature, search]);
+  const [wholeOf, setWholeOf] = useState("");
+  const whole = all || wholeOf === topic || Boolean(view.value.by);
   const query = new URLSearchParams({
-    limit: FIRST,
+    ...(!whole && { limit: FIRST }),
     ...(feature && { feature }),
     ...(search && { search }),
   });
-  const concerns = (event) => event.checkout && (!feature || event.feature === feature);
-  return useAsked(`v1/authorizations?${query}`, concerns, { soon: Boolean(search) });
+  const [long, setLong] = useState(false);
+  const concerns = (event) => !long && "count" in event && (!feature || event.feature === feature);
+  const asked = useAsked((!search || seesNames()) && `v1/authorizations?${query}`, concerns, {
+    soon: Boolean(search),
+    topic,
+    ...(long && { each: WHOLE_EACH_MS }),
+  });
+  if (long !== asked.found?.authorizations.length > 5 * FIRST) setLong(!long);
+  return { ...asked, long, showAll: !whole && (() => setWholeOf(topic)) };
 }
 
-export function Holders({ found, label, withFeature = false }) {
-  const may = role.value === ADMINISTRATOR;
-  return html`<div class="scrolled" tabindex="0" role="region" aria-label=${label}>
-    <table>
-      <thead>
-        <tr>
-          <th>User</th>
-          <th>Machine</th>
-          ${withFeature && html`<th>Feature</th>`}
-          <th class="wide">Program</th>
-          <th>Since</th>
-          <th class="number">Seats</th>
-          ${may && html`<th><span class="unseen">Change</span></th>`}
-        </tr>
-      </thead>
-      <tbody>
-        ${found.authorizations.map(
-          (one) => html`<tr key=${one.id}>
-            <td class="text" title=${one.client.user}><b>${one.client.user || "unnamed"}</b></td>
-            <td class="text" title=${one.client.host}>${one.client.host}</td>
-            ${withFeature && html`<td><${Link} feature=${one.feature} /></td>`}
-            <td class="text wide soft" title=${one.client.app}>${one.client.app}</td>
-            <td>
-              ${moment(one.granted_at)}<${Why} id=${one.id} /><${Silence} one=${one} asOf=${found.as_of[one.server]} />
-            </td>
-            <td class="number">${one.count}</td>
-            ${
-              may &&
-              html`<td class="number">
-              <${TakeBack} one=${one} />
-            </td>`
-            }
-          </tr>`,
-        )}
-      </tbody>
-    </table>
-    <${Old} asOf=${found.as_of} />
-  </div>`;
+/** For how many seconds a program was not heard, by its server's clock, if that is unusually long. */
+function silence(one, asOf) {
+  const silent = (Date.parse(asOf[one.server]) - Date.parse(one.last_heartbeat)) / 1000;
+  return silent > SILENT * pool.peek().ttl ? silent : 0;
+}
+
+/** The table of an answer of `useHolders`, of one `feature` or of any; `none` is said if it is empty. */
+export function Holders({ asked, label, none, feature = "", onlySilent = false }) {
+  const { found, showAll, long, at } = asked;
+  const rows = useMemo(
+    () => found?.authorizations.filter((one) => !onlySilent || silence(one, found.as_of)),
+    [found, onlySilent],
+  );
+  const unread = html`<${Unread} asked=${asked} what="the holders" />`;
+  if (!found) return unread;
+  const old = html`${unread}<${Old} asOf=${found.as_of} />`;
+  if (!rows.length) return html`${none && html`<p class="nothing">${none}</p>`}${old}`;
+  const total = `${count(rows.length, "checkout")} with ${count(seatsOf(rows), "seat")}`;
+  return html`<${Table}
+      label=${label}
+      columns=${columns(found.as_of, !feature)}
+      rows=${rows}
+      sort=${view.value.by || "since"}
+      onSort=${(by) => adjust({ ...(feature && { feature }), by: by === "since" ? "" : by }, { typing: true })}
+    />
+    <p class="shown">
+      ${found.truncated ? `The first ${figure(found.authorizations.length)}: there are more` : total}
+      ${long && `, as of ${moment(at, { seconds: true })}`}
+      ${found.truncated && (showAll ? html`<button onClick=${showAll}>Show all</button>` : ". Search to find them.")}
+    </p>
+    ${old}`;
+}
+
+function columns(asOf, withFeature) {
+  const text = (title, field, kind = "") => ({
+    title,
+    kind: `text ${kind}`,
+    value: (one) => one.client[field] ?? "",
+    cell: ({ client }) =>
+      field === "app"
+        ? html`<span class="soft" title=${client.app}>${client.app}</span>`
+        : html`<${Name} name=${client[field]} bold=${field === "user"} />`,
+  });
+  const all = [
+    seesNames() && text("User", "user"),
+    seesNames() && text("Machine", "host"),
+    withFeature && {
+      title: "Feature",
+      kind: "text",
+      value: (one) => one.feature,
+      cell: ({ feature }) => html`<a href=${address({ feature })} title=${feature}>${feature}</a>`,
+    },
+    seesNames() && text("Program", "app", "wide"),
+    {
+      title: "Since",
+      kind: "since",
+      value: (one) => Date.parse(one.granted_at),
+      cell: (one) =>
+        html`${moment(one.granted_at)}<${Why} id=${one.id} silent=${silence(one, asOf)} />`,
+    },
+    { title: "Seats", kind: "number seats", value: (one) => one.count, cell: (one) => one.count },
+    seesNames() && {
+      title: "Change",
+      kind: "number does",
+      cell: (one) => html`<${Does} one=${one} />`,
+    },
+  ];
+  return all.filter(Boolean);
+}
+
+/** A user or a machine, as a link to all that is known of it. */
+function Name({ name, bold }) {
+  if (!name) return bold && html`<b>unnamed</b>`;
+  return html`<a class="quiet" tabindex="-1" href=${address({ find: name })} title=${name}>
+    ${bold ? html`<b>${name}</b>` : name}
+  </a>`;
+}
+
+function Does({ one }) {
+  const who = one.client.user || "unnamed";
+  const may = mayChange();
+  return html`<button class=${may && "wide"} aria-label=${`Ask ${who} for the seat`} onClick=${() => askForSeat(one)}>
+      Ask
+    </button>
+    ${may && html`<button aria-label=${`Take back from ${who}`} onClick=${() => askToRevoke(one)}>Take back</button>`}`;
+}
+
+/** Why somebody has a seat, if that is no usual checkout. */
+function Why({ id, silent }) {
+  if (silent) return html` <small class="wait">silent for ${span(silent)}</small>`;
+  if (lingers(id)) return html` <small class="soft">kept between two programs</small>`;
+  return id.includes("@") && html` <small class="soft">job ${id.split("@")[0]}</small>`;
 }
 
 /** Which servers did not tell themselves what they have granted: their part may be old. */
@@ -72,26 +144,4 @@ function Old({ asOf }) {
       ${server} is silent: ${time ? `this is as of ${moment(time)} there` : "nothing is known of it"}.
     </p>`,
   );
-}
-
-const Link = ({ feature }) => html`<a href=${address({ feature })}>${feature}</a>`;
-
-const TakeBack = ({ one }) =>
-  html`<button
-    aria-label=${`Take back from ${one.client.user || "unnamed"}`}
-    onClick=${() => askToRevoke(one)}
-  >
-    Take back
-  </button>`;
-
-/** Why somebody has a seat, if that is no usual checkout. */
-function Why({ id }) {
-  if (lingers(id)) return html` <small class="soft">kept between two programs</small>`;
-  return id.includes("@") && html` <small class="soft">job ${id.split("@")[0]}</small>`;
-}
-
-/** For how long a program was not heard, by its server's clock, if that is longer than usual. */
-function Silence({ one, asOf }) {
-  const silent = (Date.parse(asOf) - Date.parse(one.last_heartbeat)) / 1000;
-  return silent > SILENT_S && html` <small class="wait">silent for ${span(silent)}</small>`;
 }

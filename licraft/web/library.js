@@ -4,7 +4,7 @@ import { h, render } from "./vendor/preact-11.3.0.js";
 import htm from "./vendor/htm-3.1.1.js";
 
 export { render };
-export { useEffect, useRef, useState } from "./vendor/preact-hooks-11.3.0.js";
+export { useEffect, useMemo, useRef, useState } from "./vendor/preact-hooks-11.3.0.js";
 export { batch, computed, effect, signal } from "./vendor/signals-2.11.4.js";
 
 /** Control and direction characters; lines stay lines. */

@@ -1,9 +1,12 @@
 // Installs a license file, or adds codes, and says before what is different then.
 
-import { ask } from "./api.js";
+import { ask, seesFiles } from "./api.js";
+import { Unread, useAsked } from "./asked.js";
 import { Change, open } from "./dialog.js";
-import { html, useEffect, useState } from "./library.js";
-import { count, day } from "./words.js";
+import { dropDraft, useDraft, usePreview } from "./draft.js";
+import { html } from "./library.js";
+import { feature, used } from "./state.js";
+import { count, dated, day, listed } from "./words.js";
 
 const LINES = 50;
 const CODE = /LIC1\.([A-Za-z0-9_-]+)\.[A-Za-z0-9_-]{86}/g;
@@ -38,10 +41,14 @@ export function understood(text) {
 export const askForLicense = () => open(() => html`<${Install} />`);
 
 function Install() {
-  const [text, setText] = useState("");
-  const [installed, setInstalled] = useState(null);
-  useEffect(() => void ask("v1/license").then(setInstalled, () => {}), []);
+  const [text, setText] = useDraft("license");
+  const asked = useAsked(seesFiles() && "v1/license", ({ kind }) => kind === "license", {
+    each: 60_000,
+  });
+  const installed = asked.found;
   const { sequence, codes } = understood(text);
+  const clean = sequence === null ? codes.map(({ code }) => code).join("\n") : text;
+  const preview = usePreview("v1/license/preview", clean);
   const known = new Set(installed?.codes.map((code) => code.id));
   const given = new Set(codes.map((code) => code.id));
   const more = codes.filter((code) => !known.has(code.id));
@@ -56,9 +63,17 @@ function Install() {
     else
       for (const { code } of more)
         await ask("v1/license/codes", { method: "POST", body: { code } });
+    dropDraft("license");
+    const added = listed(more.map((code) => `${count(code.count, "seat")} of ${code.feature}`));
+    return {
+      said: sequence === null ? `Added ${added}.` : `License file ${sequence} is installed.`,
+    };
   };
+  const ready =
+    installed && (preview.found || preview.fault) && (sequence !== null || more.length > 0);
+  const fewer = preview.found?.fewer;
   const does = sequence !== null ? `Install file ${sequence}` : `Add ${count(more.length, "code")}`;
-  return html`<${Change} title="License" does=${installed && codes.length > 0 && (sequence !== null || more.length > 0) && does} act=${act}>
+  return html`<${Change} title="License" does=${ready && (fewer ? `${does}, with fewer seats` : does)} harm=${fewer} act=${act}>
     <label>
       A license file, or one or more license codes
       <textarea name="license" rows="5" spellcheck="false" placeholder="LIC1…" value=${text} onInput=${(event) => setText(event.target.value)} />
@@ -68,7 +83,11 @@ function Install() {
       <input type="file" onChange=${async (event) => setText((await event.target.files[0]?.text()) ?? "")} />
     </label>
     ${text && !codes.length && html`<p class="wait">A license code is missing here, or damaged: copy it again.</p>`}
+    <${Unread} asked=${asked} what="the installed license" quiet />
+    ${preview.fault && html`<p class="wait">${preview.fault}</p>`}
+    ${fewer && html`<ul class="losses bad">${preview.found.lines.slice(0, LINES).map((line) => html`<li>${dated(line)}</li>`)}</ul>`}
     ${
+      installed &&
       codes.length > 0 &&
       html`<div class="difference" role="status">
       <h3>${sequence !== null ? `File ${sequence} in the place of file ${installed?.sequence}` : "What is added"}</h3>
@@ -91,11 +110,13 @@ function Install() {
 }
 
 function Line({ code, sign }) {
+  const seats = sign === "−" && feature(code.feature).value;
   return html`<li class=${sign === "+" ? "plus" : "minus"}>
     <b aria-hidden="true">${sign}</b>
     <span>
       ${sign === "−" && "no more: "}${count(code.count, "seat")} of <b>${code.feature}</b>${code.version && `, up to ${code.version}`}
       ${code.expires ? `, until ${day(code.expires)}` : ", without end"}${code.pool && `, for the pool ${code.pool}`}
+      ${seats && used(seats) > 0 && html` <b>(${used(seats)} in use now)</b>`}
     </span>
   </li>`;
 }

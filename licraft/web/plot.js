@@ -1,5 +1,6 @@
 // The use of one feature in the last hours, with a scale and a value under the pointer.
 
+import { now } from "./clock.js";
 import { html, plotting, useEffect, useRef } from "./library.js";
 import { feature, past, pool, wanted } from "./state.js";
 import { moment } from "./words.js";
@@ -11,8 +12,8 @@ const color = (name) => getComputedStyle(document.documentElement).getPropertyVa
 
 export function Plot({ name }) {
   const told = past.value;
-  if (!told?.features[name]) return null;
-  const steps = told.features[name].in_use.length;
+  if (!told?.features.has(name)) return null;
+  const steps = told.features.get(name).in_use.length;
   return html`<h3>Since ${moment(Date.parse(told.end) - 1000 * told.step_s * steps)}</h3>
     ${
       steps < LEAST
@@ -56,17 +57,17 @@ function Drawn({ name, told }) {
 }
 
 function series(told, name) {
-  const known = told.features[name];
-  const now = feature(name).peek();
+  const known = told.features.get(name);
+  const seats = feature(name).peek();
   const end = Date.parse(told.end) / 1000;
   const times = known.in_use.map(
     (_, index) => end - (known.in_use.length - 1 - index) * told.step_s,
   );
   return [
-    [...times, Math.max(end + 1, Date.now() / 1000)],
-    [...known.in_use, now.in_use],
-    [...known.in_service, now.deployed],
-    [...known.waiting, wanted(now)],
+    [...times, Math.max(end + 1, now() / 1000)],
+    [...known.in_use, seats.in_use],
+    [...known.in_service, seats.deployed],
+    [...known.waiting, wanted(seats)],
     [...known.denied, 0],
   ];
 }

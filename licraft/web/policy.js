@@ -1,26 +1,29 @@
-// The rules of the policy that concern a feature, and the text in which they stand.
+// The policy: its rules that concern a feature, and the view of its whole text.
 
-import { ask } from "./api.js";
-import { useAsked } from "./asked.js";
-import { close, open } from "./dialog.js";
-import { html } from "./library.js";
+import { address, view } from "./address.js";
+import { mayAudit, mayChange, seesFiles } from "./api.js";
+import { Unread, useAsked } from "./asked.js";
+import { askForPolicy } from "./editor.js";
+import { html, useEffect } from "./library.js";
 import { count } from "./words.js";
 
-const LINES = 2000;
+const EACH_MS = 60_000;
+
+export const usePolicy = () =>
+  useAsked(seesFiles() && "v1/policy", ({ kind }) => kind === "administration", { each: EACH_MS });
 
 export function Rules({ name }) {
-  const found = useAsked(`v1/features/${encodeURIComponent(name)}/rules`, ({ checkout, kind }) =>
-    Boolean(checkout || kind === "administration"),
+  const asked = useAsked(`v1/features/${encodeURIComponent(name)}/rules`, ({ feature, kind }) =>
+    Boolean(feature === name || kind === "administration"),
   );
-  if (!found?.total) return null;
+  const { found } = asked;
+  const unread = html`<${Unread} asked=${asked} what="the rules" quiet />`;
+  if (!found?.total) return unread;
   const more = found.total - found.rules.length;
-  const show = async () => {
-    const { number, text } = await ask("v1/policy");
-    open(() => html`<${Text} number=${number} text=${text} rules=${found.rules} />`);
-  };
+  const lines = found.rules.map((rule) => rule.line).join();
   return html`<h3>
       Policy ${found.number}
-      <button onClick=${show}>Show</button>
+      ${seesFiles() && html`<a href=${address({ page: "policy", lines })}>Show</a>`}
     </h3>
     <ul class="codes">
       ${found.rules.map(
@@ -33,27 +36,33 @@ export function Rules({ name }) {
         </li>`,
       )}
     </ul>
-    ${more > 0 && html`<p class="soft small">and ${count(more, "other")}</p>`}`;
+    ${more > 0 && html`<p class="soft small">and ${count(more, "other")}</p>`}${unread}`;
 }
 
-/** The whole policy; the lines of some rules are marked. */
-function Text({ number, text, rules }) {
+/** The whole policy; the rules that begin at the `lines` of the address are marked. */
+export function Policy() {
+  const asked = usePolicy();
+  const { number, text = "" } = asked.found ?? {};
   const lines = text.trimEnd().split("\n");
   const marked = new Set();
-  for (const { line } of rules) {
-    let at = line;
+  for (let at of (view.value.lines || "").split(",").map(Number)) {
     do marked.add(at++);
-    while (/^\s+[^-\s]/.test(lines[at - 1] || ""));
+    while (at > 1 && /^\s+[^-\s]/.test(lines[at - 1] || ""));
   }
-  return html`<h2 id="dialog">Policy ${number}</h2>
-    <ol class="policy" tabindex="0">
-      ${lines
-        .slice(0, LINES)
-        .map((line, at) => html`<li class=${marked.has(at + 1) && "marked"}>${line}</li>`)}
-    </ol>
+  useEffect(() => {
+    document.querySelector(".marked")?.scrollIntoView({ block: "center" });
+  }, [number, view.value.lines]);
+  const does = mayChange() ? (number ? "Change" : "Write one") : "Try a change";
+  return html`<div class="heading">
+      <h1>${number ? `Policy ${number}` : "Policy"}</h1>
+      ${asked.found && mayAudit() && html`<button onClick=${() => askForPolicy(asked.found)}>${does}</button>`}
+    </div>
+    <${Unread} asked=${asked} what="the policy" />
+    ${number === 0 && html`<p>The pool has no policy: everybody may use every feature.</p>`}
     ${
-      lines.length > LINES &&
-      html`<p class="soft">${count(lines.length - LINES, "more line")}: licraft policy show</p>`
-    }
-    <div class="buttons"><button onClick=${close}>Close</button></div>`;
+      number > 0 &&
+      html`<ol class="policy box">
+        ${lines.map((line, at) => html`<li class=${marked.has(at + 1) && "marked"}>${line}</li>`)}
+      </ol>`
+    }`;
 }

@@ -1,13 +1,17 @@
 // What the page knows of the pool, and how it stays true.
 // Everything is a signal: who reads one is drawn anew when it changes, and nobody else.
 
-import { ask, findRole, mayLook, Refused, role } from "./api.js";
+import { ask, findRole, heardWithin, mayLook } from "./api.js";
+import { now, pause } from "./clock.js";
 import { batch, computed, effect, signal } from "./library.js";
 
 const EACH_MS = 1000;
+const SILENT_MS = 3000;
+const SLEPT_MS = 10_000;
+const ROLE_MS = 30_000;
 const HISTORY_MS = 20_000;
-/** A server needs a tenth of a second to tell of 4,000 features: it is asked for them each 10 s. */
-const EACH_PER_FEATURE_MS = 2.5;
+/** A server needs a tenth of a second to look at 4,000 features: it is asked for them each 4 s. */
+const EACH_PER_FEATURE_MS = 1;
 const HISTORY_PER_FEATURE_MS = 60;
 const HOUR_MS = 3_600_000;
 
@@ -18,6 +22,13 @@ export const names = signal([]);
 export const past = signal(null);
 /** Since when the server is silent; 0 while it answers. */
 export const silentSince = signal(0);
+/** Whether the features were read at all: until then an empty list means nothing. */
+export const featuresRead = signal(false);
+const featuresOld = signal(0);
+/** The time that the picture is of, if it is old; else 0. */
+export const asOf = computed(
+  () => silentSince.value || (featuresRead.value ? featuresOld.value : 0),
+);
 
 const byName = new Map();
 
@@ -52,44 +63,63 @@ export const unused = (seats) =>
     ? Math.max(0, seats.deployed - seats.in_use - seats.commuters - seats.reserved)
     : 0;
 
+/** Whether the server that answers may grant seats: without a majority it grants none. */
+export const granting = computed(
+  () => Boolean(pool.value?.leader) || pool.value?.state === "serving",
+);
+
 /** Follow the pool until the page is closed. */
 export function begin() {
-  keep(
-    () => EACH_MS,
-    findRole,
-    () => role.value === undefined,
-  );
-  keep(
-    () => EACH_MS,
-    async () => replace(pool, await ask("v1/pool", { patience: 3000 })),
-  );
-  keep(() => Math.max(EACH_MS, EACH_PER_FEATURE_MS * names.value.length), refresh);
-  keep(
-    () => Math.max(HISTORY_MS, HISTORY_PER_FEATURE_MS * names.value.length),
-    async () => (past.value = await readPast()),
-  );
+  keep(findRole, () => (mayLook() ? ROLE_MS : 2 * EACH_MS), { due: () => true });
+  keep(readPool, () => EACH_MS, { old: silentSince });
+  keep(refresh, () => Math.max(EACH_MS, EACH_PER_FEATURE_MS * names.value.length), {
+    old: featuresOld,
+  });
+  keep(readPast, () => Math.max(HISTORY_MS, HISTORY_PER_FEATURE_MS * names.value.length), {
+    due: () => mayLook() && featuresRead.value,
+  });
+}
+
+/** Read the pool. While other answers come in, the line is slow and the server is not silent. */
+export async function readPool() {
+  try {
+    replace(pool, await ask("v1/pool", { patience: SILENT_MS }));
+  } catch (fault) {
+    if (fault.name !== "TimeoutError" || !heardWithin(SILENT_MS)) throw fault;
+  }
 }
 
 let hours = 2;
 
-/** The last eight hours, or in shorter steps the last two if the server knows no more. */
+/** Read the last eight hours, or in shorter steps the last two if the server knows no more. */
 async function readPast() {
   const told = await ask(`v1/history?hours=${hours}`);
   const right = Date.parse(told.end) - Date.parse(told.begin) > 2 * HOUR_MS ? 8 : 2;
-  if (right === hours) return told;
+  past.value = { ...told, features: new Map(Object.entries(told.features)) };
+  if (right === hours) return;
   hours = right;
-  return readPast();
+  await readPast();
 }
 
-export async function refresh() {
-  const found = (await ask("v1/features")).features;
+let cursor = "";
+let reading = Promise.resolve();
+
+/** Read the features that have changed. One reading follows the other, each from the last one's end. */
+export const refresh = () => (reading = reading.then(readChanges, readChanges));
+
+async function readChanges() {
+  const told = await ask(`v1/feature-changes?${new URLSearchParams(cursor && { since: cursor })}`);
+  const all = new Set(told.whole ? [] : names.peek());
+  for (const name of told.gone) all.delete(name);
   batch(() => {
-    for (const seats of found) replace(feature(seats.feature), { ...seats, index: 0 });
-    replace(
-      names,
-      found.map((seats) => seats.feature),
-    );
+    for (const seats of told.features) {
+      all.add(seats.feature);
+      replace(feature(seats.feature), { ...seats, index: 0 });
+    }
+    replace(names, [...all]);
+    featuresRead.value = true;
   });
+  cursor = told.cursor;
 }
 
 /** Set a signal, unless it says the same already. */
@@ -97,19 +127,25 @@ function replace(target, value) {
   if (JSON.stringify(target.peek()) !== JSON.stringify(value)) target.value = value;
 }
 
-/** Read something again and again while it is due and somebody looks. */
-async function keep(pause, read, due = mayLook) {
+/**
+ * Read something again and again while it is `due` and somebody looks. After a failure, or a time in
+ * the background or in sleep, the signal `old` has the time of the last answer; else it has 0.
+ */
+async function keep(read, rest, { due = mayLook, old = signal(0) }) {
+  let readAt = 0;
   for (;;) {
+    if (readAt && !due()) old.value = readAt;
     await until(() => due() && looking.value);
-    let rest = EACH_MS;
+    if (readAt && now() - readAt > rest() + SLEPT_MS) old.value = readAt;
     try {
       await read();
-      silentSince.value = 0;
-      rest = pause();
-    } catch (fault) {
-      if (!(fault instanceof Refused)) silentSince.value ||= Date.now();
+      readAt = now();
+      old.value = 0;
+      await pause(rest());
+    } catch {
+      old.value = readAt ||= now();
+      await pause(EACH_MS);
     }
-    await new Promise((done) => setTimeout(done, rest));
   }
 }
 

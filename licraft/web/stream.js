@@ -2,25 +2,28 @@
 // token. A browser keeps few connections to one server: a page has one stream, and none while it is
 // in the background.
 
-import { headers, mayLook } from "./api.js";
+import { base, headers, me, role } from "./api.js";
+import { pause } from "./clock.js";
 import { effect, signal } from "./library.js";
-import { looking, until } from "./state.js";
+import { looking, silentSince, until } from "./state.js";
 
 const KEPT = 200;
 const FIRST = 50;
 const EACH_MS = 250;
 const RETRY_MS = 1000;
 const MANY_PER_S = 100;
-const QUIET_MS = 300;
+const CROWDED_MS = 10_000;
 
 /** All kinds of events but those of checkouts, which can be thousands a second. */
 const RARE =
-  "waiting,denied,revoked,expired,borrowed,moved,adopted,reclaimed,offline,leader,server,license,distribution,administration,trouble";
+  "waiting,denied,asked,revoked,expired,borrowed,moved,adopted,reclaimed,offline,leader,server,license,distribution,administration,trouble";
 
 /** The latest events, the newest first. */
 export const events = signal([]);
 /** Whether events come in as they happen. */
 export const live = signal(false);
+/** Whether the server has as many readers of its events as it takes. */
+export const crowded = signal(false);
 /** Whether checkouts are left out, because there are too many. */
 export const sparing = signal(false);
 
@@ -38,6 +41,9 @@ function tooMany(told) {
   return told.length > FIRST && (1000 * told.length) / Math.max(EACH_MS, span) > MANY_PER_S;
 }
 
+/** A stream ends when its server is silent: after a laptop's sleep it is dead without a word. */
+const due = () => role.value && looking.value && !silentSince.value;
+
 /** Follow the events until the page is closed, beginning after the last that was read. */
 export async function follow() {
   const reader = { place: "" };
@@ -51,11 +57,18 @@ export async function follow() {
     if (tooMany(told)) sparing.value = true;
   }, EACH_MS);
   for (;;) {
-    await until(() => mayLook() && looking.value);
+    await until(due);
     const ending = new AbortController();
     const { value: spared } = sparing;
+    const { value: server } = base;
+    if (reader.as !== me.value) {
+      // Another role sees other names.
+      Object.assign(reader, { place: "", as: me.value });
+      [events.value, news] = [[], []];
+    }
     const stop = effect(() => {
-      if (!looking.value || sparing.value !== spared) ending.abort();
+      const same = sparing.value === spared && base.value === server && me.value === reader.as;
+      if (!due() || !same) ending.abort();
     });
     const query = new URLSearchParams({ last: FIRST, ...(spared && { kind: RARE }) });
     try {
@@ -68,34 +81,18 @@ export async function follow() {
     }
     stop();
     live.value = false;
-    await new Promise((done) => setTimeout(done, ending.signal.aborted ? 0 : RETRY_MS));
+    if (!ending.signal.aborted) await pause(crowded.value ? CROWDED_MS : RETRY_MS);
   }
-}
-
-/** The latest events that the server keeps of some kinds, the oldest first. */
-export async function latest(query) {
-  const ending = new AbortController();
-  const found = [];
-  let quiet = setTimeout(() => ending.abort(), 10 * QUIET_MS);
-  try {
-    for await (const event of read(new URLSearchParams(query), { place: "" }, ending.signal)) {
-      if (event) found.push(event);
-      clearTimeout(quiet);
-      quiet = setTimeout(() => ending.abort(), QUIET_MS);
-    }
-  } catch {
-    // This is how it ends: the stream itself goes on for ever.
-  }
-  return found;
 }
 
 /** The events after the place of `reader`, which moves on, and a null when the stream begins. */
 async function* read(query, reader, signal) {
-  const answer = await fetch(`v1/events?${query}`, {
+  const answer = await fetch(`${base.value}v1/events?${query}`, {
     headers: headers(reader.place && { "Last-Event-ID": reader.place }),
     cache: "no-store",
     signal,
   });
+  crowded.value = answer.status === 429;
   if (!answer.ok) return;
   yield null;
   const parts = answer.body.pipeThrough(new TextDecoderStream()).getReader();

@@ -1,51 +1,50 @@
 // Who waits for seats of a feature, in the order in which they are served.
 
-import { ADMINISTRATOR, role } from "./api.js";
-import { useAsked } from "./asked.js";
+import { mayChange } from "./api.js";
+import { Unread, useAsked } from "./asked.js";
+import { Cards } from "./cards.js";
 import { askToServeFirst } from "./changes.js";
+import { age } from "./clock.js";
 import { html } from "./library.js";
 import { Who } from "./who.js";
 import { count, listed, span } from "./words.js";
 
-const SHOWN = 8;
 /** Who gives up tells nobody, and may have been the next one. */
 const EACH_MS = 2000;
 const KINDS = ["waiting", "granted", "denied", "administration"];
 
-const since = (one) => span((Date.now() - Date.parse(one.since)) / 1000);
+/** The queue of a feature, or of all. */
+export const useQueue = (feature) =>
+  useAsked(
+    `v1/queue?${new URLSearchParams(feature ? { feature } : {})}`,
+    ({ kind }) => KINDS.includes(kind),
+    { each: EACH_MS },
+  );
+
+/** How long others have waited for a feature, in a sentence; empty if nobody has. */
+export const usually = ({ usual }, name) =>
+  Object.hasOwn(usual, name) ? `Others have waited ${span(usual[name])} of late.` : "";
 
 export function Waiting({ name }) {
-  const query = new URLSearchParams({ feature: name });
-  const found = useAsked(`v1/queue?${query}`, ({ kind }) => KINDS.includes(kind), { each: EACH_MS });
-  if (!found?.total) return null;
-  const usual = found.usual[name];
-  const more = found.total - SHOWN;
-  const may = role.value === ADMINISTRATOR;
-  return html`<h3>Waiting</h3>
-    <ol class="cards waits">
-      ${found.waiting.slice(0, SHOWN).map(
-        (one) => html`<li key=${one.id}>
-          <div>
-            ${one.place}. <${Who} client=${one.client} /> for ${count(one.count, "seat")},${" "}
-            ${since(one)}
-          </div>
-          ${
-            may &&
-            one.place > 1 &&
-            html`<button
-              aria-label=${`Serve ${one.client.user || "this program"} first`}
-              onClick=${() => askToServeFirst(one)}
-            >
-              First
-            </button>`
-          }
-        </li>`,
-      )}
-    </ol>
-    ${more > 0 && html`<p class="soft small">and ${count(more, "other")}</p>`}
-    ${usual && html`<p class="soft small">Others have waited ${span(usual)} of late.</p>`}
+  const asked = useQueue(name);
+  const { waiting = [], total, silent = [] } = asked.found ?? {};
+  return html`<${Waiters} all=${waiting} total=${total} />
+    ${total > 0 && html`<p class="soft small">${usually(asked.found, name)}</p>`}
+    ${silent.length > 0 && html`<p class="wait small">The queue at ${listed(silent)} is not known.</p>`}
+    <${Unread} asked=${asked} what="the queue" quiet />`;
+}
+
+export function Waiters({ all, total, withFeature = false }) {
+  const card = (one) => html`<div>
+      ${one.place}. <${Who} client=${one.client} /> for ${count(one.count, "seat")}${withFeature && ` of ${one.feature}`},${" "}
+      ${span(age(one.since))}
+    </div>
     ${
-      found.silent.length > 0 &&
-      html`<p class="wait small">Who waits at ${listed(found.silent)} is not known.</p>`
+      mayChange() &&
+      one.place > 1 &&
+      html`<button aria-label=${`Serve ${one.client.user || "this program"} first`} onClick=${() => askToServeFirst(one)}>
+        First
+      </button>`
     }`;
+  return html`<${Cards} title="Waiting" kind="waits" all=${all} total=${total} card=${card} />`;
 }

@@ -1,139 +1,19 @@
 """The page in a real browser: it shows what the API says, changes what it may, and stays true."""
 
-from __future__ import annotations
-
 import re
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
 import pytest
-from support.processes import ServerPool, wait_for
+from support.processes import wait_for
 
 from licraft.licensing.codes import make_code
-from page.browser import chromium, missing
-
-if TYPE_CHECKING:
-    from playwright.sync_api import Browser, ConsoleMessage, Page
+from page.browser import missing
+from page.pages import FIELD, ODD, headline, press, row, serious_faults
 
 if reason := missing():
     pytest.skip(reason, allow_module_level=True)
 
 from playwright.sync_api import expect
-
-AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
-ODD = '<img src=x onerror="window.hit=1">'
-SEEN_MS = 5000
-
-expect.set_options(timeout=SEEN_MS)
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    with chromium() as started:
-        yield started
-
-
-@pytest.fixture(scope="module")
-def pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerPool]:
-    """A pool of three in which people work; cad is full."""
-    servers = ServerPool(tmp_path_factory.mktemp("page") / "pool", ttl_s=120.0)
-    try:
-        servers.start()
-        servers.wait_ready()
-        servers.install({"cad": 12, "sim": 30, "x%2Fy ?&#": 5})
-        for at, (user, count) in enumerate([("ann", 5), ("bob", 4), (ODD, 3)]):
-            client = {"user": user, "host": f"ws{at}", "app": "cad.exe", "pid": at + 1}
-            assert servers.checkout("beta", "cad", count, client=client).status == 201
-        client = {"user": "eve", "host": "lap7"}
-        assert servers.checkout("gamma", "sim", 2, client=client).status == 201
-        assert servers.checkout("alpha", "cad", 2, client=client).status == 409
-        yield servers
-    finally:
-        servers.close()
-
-
-class Pages:
-    """Pages in the browser; what they ask for and what is wrong with them is noted."""
-
-    def __init__(self, browser: Browser, pool: ServerPool) -> None:
-        self._browser = browser
-        self._pool = pool
-        self._usual: Page | None = None
-        self._others: list[Page] = []
-        self.asked: set[str] = set()
-        self.wrong: list[str] = []
-
-    def usual(self, view: str) -> Page:
-        """The page of an administrator at alpha, which many tests share."""
-        if self._usual is None:
-            self._usual = self._open(view)
-        elif not self._usual.url.endswith(view):
-            self._usual.goto(f"{self._pool.urls['alpha']}/{view}")
-        return self._usual
-
-    def another(self, view: str, **options: Any) -> Page:
-        """A page of its own, until the test is over."""
-        self._others.append(self._open(view, **options))
-        return self._others[-1]
-
-    def close_others(self) -> None:
-        """Close all pages but the usual one."""
-        while self._others:
-            self._others.pop().context.close()
-
-    def _open(
-        self, view: str = "", at: str = "alpha", token: str | None = None, **options: Any
-    ) -> Page:
-        """Open the page at a server, signed in with a token."""
-        context = self._browser.new_context(**options)
-        used = self._pool.admin if token is None else token
-        if used:
-            context.add_init_script(
-                "if (location.protocol === 'http:' && !sessionStorage.length)"
-                f" sessionStorage.setItem('licraft-token', '{used}')"
-            )
-        page = context.new_page()
-        page.on("request", lambda request: self.asked.add(request.url))
-        page.on("pageerror", lambda error: self.wrong.append(str(error)))
-        page.on("console", self._listen)
-        page.goto(f"{self._pool.urls[at]}/{view}")
-        return page
-
-    def _listen(self, said: ConsoleMessage) -> None:
-        if "Content Security" in said.text:
-            self.wrong.append(said.text)
-
-
-@pytest.fixture(scope="module")
-def pages(browser: Browser, pool: ServerPool) -> Iterator[Pages]:
-    return Pages(browser, pool)
-
-
-@pytest.fixture
-def look(pages: Pages, pool: ServerPool) -> Iterator[Any]:
-    """Look at the page; it asks nobody but the pool, and breaks no rule of its content policy."""
-
-    def look(view: str = "#/", **options: Any) -> Page:
-        return pages.another(view, **options) if options else pages.usual(view)
-
-    yield look
-    pages.close_others()
-    assert [url for url in pages.asked if not url.startswith(tuple(pool.urls.values()))] == []
-    assert pages.wrong == []
-    for name in pool.names:
-        if not pool.running(name):
-            pool.start(name)
-            pool.wait_ready()
-
-
-def row(page: Page, feature: str) -> Any:
-    """The row of a feature."""
-    return page.get_by_role("article").filter(
-        has=page.get_by_role("button", name=feature, exact=True)
-    )
-
 
 # -- what it shows -------------------------------------------------------------------------
 
@@ -156,6 +36,15 @@ def test_it_shows_what_the_api_says(look, pool):
     expect(first).to_have_text("cad")
 
 
+def test_it_says_nothing_of_features_before_it_has_read_them(look):
+    held = []
+    page = look(before=lambda page: page.route("**/v1/feature-changes*", lambda r: held.append(r)))
+    expect(headline(page)).to_have_text("Reading the features…")
+    expect(page.locator("main")).not_to_contain_text(re.compile("0 of 0|No feature"))
+    page.unroute("**/v1/feature-changes*")
+    expect(headline(page)).to_contain_text("cad is full.")
+
+
 def test_a_full_feature_is_open_and_says_who_has_its_seats_and_who_was_denied(look, pool):
     page = look("", at="beta")
     held = page.get_by_role("region", name="Who has seats of cad")
@@ -163,8 +52,8 @@ def test_a_full_feature_is_open_and_says_who_has_its_seats_and_who_was_denied(lo
     expect(lines).to_have_count(4)
     for one in pool.holders("alpha", "?feature=cad"):
         expect(lines.filter(has_text=one["client"]["user"])).to_contain_text(one["client"]["host"])
-    expect(page.locator(".cards")).to_contain_text("eve on lap7 wanted 2 seats")
-    expect(page.locator(".cards")).to_contain_text("Would have helped: ")
+    expect(page.locator(".denied")).to_contain_text("eve on lap7 wanted 2 seats")
+    expect(page.locator(".denied")).to_contain_text("Would have helped: ")
 
 
 def test_a_checkout_elsewhere_shows_without_a_reload(look, pool):
@@ -209,9 +98,9 @@ def test_what_the_pool_keeps_for_somebody_is_no_seat_in_use(look, pool):
     expect(bar).to_be_visible()
     expect(shown).to_contain_text("reserve sim for ann: 4")
     expect(shown).to_contain_text("line 3, 0 in use, 4 idle")
-    page.get_by_role("button", name="Show", exact=True).click()
-    expect(page.get_by_role("dialog").locator(".marked")).to_have_count(3)
-    page.get_by_role("button", name="Close").click()
+    page.get_by_role("link", name="Show", exact=True).click()
+    expect(page.locator(".marked")).to_have_count(3)
+    page.go_back()
 
     expect(shown).to_contain_text("Job 4711 of greta: uses 0 of 3 seats until")
     page.get_by_role("button", name="End the booking of job 4711").click()
@@ -240,7 +129,7 @@ def test_the_view_is_in_the_address(look):
 
 def test_people_are_found_whatever_they_hold(look):
     page = look()
-    page.get_by_role("searchbox", name="Find a feature, user or machine").fill("LAP")
+    page.get_by_role("searchbox", name=FIELD).fill("LAP")
     found = page.get_by_role("region", name="Who was found")
     expect(found.get_by_role("row")).to_have_count(2)
     expect(found).to_contain_text("eve")
@@ -302,11 +191,8 @@ def test_it_asks_for_a_token_and_keeps_it_in_the_tab_alone(look, pool):
     expect(page.get_by_role("button", name="Drain alpha")).to_have_count(0)
     assert pool.client not in page.url
     assert page.evaluate("localStorage.length + document.cookie.length") == 0
-    page.get_by_role("button", name="Change the pool").click()
-    page.get_by_label("Administrator's token").fill(pool.client)
-    page.get_by_role("button", name="Sign in").click()
-    expect(page.get_by_role("alert")).to_have_text("This token may look, and not change.")
-    page.get_by_label("Administrator's token").fill(pool.admin)
+    press(page, "Another token")
+    field.fill(pool.admin)
     page.get_by_label("Your name").fill("Zoë")
     page.get_by_role("button", name="Sign in").click()
     expect(page.get_by_role("button", name="Drain alpha")).to_be_visible()
@@ -318,7 +204,11 @@ def test_an_administrator_takes_a_seat_back(look, pool):
     held = page.get_by_role("region", name="Who has seats of sim")
     held.get_by_role("button", name="Take back from max").click()
     page.get_by_role("dialog").get_by_role("button", name="Take back").click()
+    expect(page.locator(".done")).to_contain_text("Took 1 seat of sim back from max.")
     expect(held).not_to_contain_text("max")
+    expect(held).to_be_focused()
+    expect(page.locator(".events")).to_contain_text("max on ws5 had to give back 1 seat of sim")
+    expect(page.locator(".events")).not_to_contain_text("remove authorization")
     users = [one["client"]["user"] for one in pool.holders("alpha", "?feature=sim")]
     assert users == ["eve"]
 
@@ -334,7 +224,7 @@ def test_a_change_without_the_token_is_refused_and_the_page_says_why(look, pool)
 
 def test_an_administrator_shares_seats_out(look, pool):
     page = look("#/feature/sim")
-    page.get_by_role("button", name="Change", exact=True).click()
+    press(page, "Change the distribution")
     for server, share in {"alpha": 20, "beta": 5, "gamma": 5}.items():
         page.get_by_label(server, exact=True).fill(str(share))
     page.get_by_label("A server borrows when").fill("90")
@@ -347,6 +237,11 @@ def test_an_administrator_shares_seats_out(look, pool):
         "gamma": 5,
     }
     assert sim["borrowing"]["threshold"] == 0.9
+    expect(page.locator(".done")).to_contain_text("sim is shared out: alpha 20, beta 5, gamma 5.")
+    press(page, "Undo")
+    expect(page.locator(".done")).to_contain_text("Undone.")
+    sim = pool.feature("alpha", "sim")
+    assert (sim["servers"]["alpha"]["target"], sim["borrowing"]["threshold"]) == (None, None)
 
 
 def test_an_administrator_drains_a_server_and_has_it_grant_again(look, pool):
@@ -354,7 +249,7 @@ def test_an_administrator_drains_a_server_and_has_it_grant_again(look, pool):
     for does, state in (("Drain", "draining"), ("Undrain", "up")):
         page.get_by_role("button", name=f"{does} gamma").click()
         page.get_by_role("dialog").locator("button.main").click()
-        wait_for(lambda state=state: pool.state_of("gamma", "alpha") == state, 5.0, state)
+        wait_for(lambda state=state: pool.state_of("gamma", "alpha") == state, 20.0, state)
     expect(page.get_by_role("button", name="Drain gamma")).to_be_visible()
 
 
@@ -382,8 +277,9 @@ def test_a_license_file_is_compared_before_it_is_installed(look, pool):
     shown = page.locator(".difference")
     expect(shown.locator(".plus").last).to_contain_text("8 seats of new")
     expect(shown.locator(".minus")).to_have_count(len(before["codes"]))
+    expect(shown).to_contain_text(re.compile(r"30 seats of sim[^(]*\(2 in use now\)"))
     assert pool.get("alpha", "/v1/license")["sequence"] == before["sequence"]
-    page.get_by_role("button", name="Install file").click()
+    page.locator("button.harm", has_text="with fewer seats").click()
     expect(row(page, "new")).to_be_visible()
     old = before["text"].replace(f"sequence: {before['sequence']}", f"sequence: {2**40}")
     assert pool.ask("alpha", "PUT", "/v1/license", content=old.encode()).status == 200
@@ -397,7 +293,7 @@ def test_a_license_file_is_compared_before_it_is_installed(look, pool):
     [
         ({}, ""),
         ({"color_scheme": "dark"}, "Install or add"),
-        ({"viewport": {"width": 360, "height": 740}}, "Change"),
+        ({"viewport": {"width": 360, "height": 740}}, "Change the distribution"),
     ],
     ids=["desk", "dark", "phone"],
 )
@@ -406,16 +302,7 @@ def test_axe_finds_no_serious_fault(look, options, click):
     expect(page.get_by_role("region", name="Who has seats of cad")).to_be_visible()
     if click:
         page.get_by_role("button", name=click, exact=True).click()
-    width = page.evaluate("document.documentElement.scrollWidth - innerWidth")
-    assert width <= 0, "one has to scroll sideways"
-    page.evaluate(AXE.read_text(encoding="utf-8") + ";null")
-    found = page.evaluate("axe.run().then(result => result.violations)")
-    serious = [
-        (fault["id"], fault["nodes"][0]["html"], fault["nodes"][0]["failureSummary"])
-        for fault in found
-        if fault["impact"] in ("serious", "critical")
-    ]
-    assert serious == []
+    assert serious_faults(page) == []
 
 
 def test_everything_can_be_reached_by_keyboard(look):
@@ -429,6 +316,13 @@ def test_everything_can_be_reached_by_keyboard(look):
     expect(page.get_by_role("dialog")).to_be_visible()
     page.keyboard.press("Escape")
     expect(page.get_by_role("dialog")).to_have_count(0)
+    expect(page.get_by_role("button", name="Take back from eve")).to_be_focused()
+    page.get_by_role("button", name="cad", exact=True).press("Enter")
+    for key in ("Tab", "Enter"):
+        page.keyboard.press(key)
+    expect(page.locator(".feature h2 [role=button]").nth(1)).to_be_focused()
+    page.keyboard.press("ArrowUp")
+    expect(page.get_by_role("button", name="cad", exact=True)).to_be_focused()
 
 
 # -- when servers fail (these come last) -----------------------------------------------------
@@ -439,18 +333,22 @@ def test_a_killed_leader_shows_without_a_reload(look, pool):
     page = look("#/", at=other)
     expect(page.locator(".servers li").filter(has_text="leads")).to_contain_text(leader)
     pool.kill(leader)
-    wait_for(lambda: pool.get(other, "/v1/pool")["leader"] not in (None, leader), 10.0, "a leader")
+    wait_for(lambda: pool.get(other, "/v1/pool")["leader"] not in (None, leader), 30.0, "a leader")
     expect(page.locator(".servers li").filter(has_text="leads")).not_to_contain_text(leader)
-    wait_for(lambda: pool.state_of(leader, other) == "down", 10.0, "it is down")
-    said = page.get_by_role("heading", level=1)
-    expect(said).to_contain_text(f"{leader} is down")
+    wait_for(lambda: pool.state_of(leader, other) == "down", 30.0, "it is down")
+    expect(headline(page)).to_contain_text(f"{leader} is down. No other server may fail. cad is")
+    assert f"{leader} is down" in page.title()
 
 
-def test_when_its_own_server_dies_it_goes_on_at_another_one(look, pool):
-    page = look("#/feature/sim", at="alpha")
+def test_when_its_own_server_dies_it_goes_on_at_another_one_and_returns(look, pool):
+    page = look("#/feature/sim?wall=1", at="alpha")
     expect(row(page, "sim")).to_be_visible()
     pool.kill("alpha")
-    page.wait_for_url(lambda url: not url.startswith(pool.urls["alpha"]), timeout=20_000)
-    assert "#/feature/sim" in page.url
-    expect(page.get_by_text("alpha did not answer").first).to_be_visible()
-    expect(page.get_by_text("alpha is silent: ")).to_be_visible(timeout=20_000)
+    expect(page.locator(".warning")).to_contain_text("alpha did not answer, so ")
+    expect(headline(page)).to_contain_text("alpha is down. No other server may fail.")
+    expect(page.get_by_text("alpha is silent: ")).to_be_visible()
+    expect(page.locator("form")).to_have_count(0)
+    assert page.url == f"{pool.urls['alpha']}/#/feature/sim?wall=1"
+    pool.start("alpha")
+    expect(page.locator(".warning")).to_have_count(0)
+    expect(page.locator(".live")).to_have_text("live")

@@ -98,5 +98,5 @@ def test_the_pools_own_page_changes_it(browser: Browser, pool: ServerPool):
     page.get_by_role("button", name="Drain alpha").click()
     page.get_by_role("dialog").get_by_role("button", name="Drain").click()
     expect(page.get_by_role("button", name="Undrain alpha")).to_be_visible()
-    expect(page.get_by_role("status")).to_have_text("live")
+    expect(page.locator(".live")).to_have_text("live")
     page.close()

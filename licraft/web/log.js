@@ -1,0 +1,54 @@
+// The view of the audit log: the last changes by administrators, the newest first.
+
+import { adjust, view } from "./address.js";
+import { Unread, useAsked } from "./asked.js";
+import { html, useMemo } from "./library.js";
+import { Table } from "./table.js";
+import { count, figure, moment } from "./words.js";
+
+const text = (title, field, kind) => ({
+  title,
+  kind,
+  value: (record) => record[field],
+  cell: (record) => html`<bdi title=${record[field]}>${record[field]}</bdi>`,
+});
+
+const COLUMNS = [
+  {
+    title: "When",
+    kind: "since",
+    value: (record) => record.number,
+    cell: (record) => moment(record.time),
+  },
+  text("Who", "who", "wraps"),
+  text("From", "where", "wide"),
+  text("What", "what", "wraps what"),
+  text("Outcome", "outcome", "wraps"),
+];
+
+export function Log() {
+  const asked = useAsked("v1/audit", ({ kind }) => kind === "administration", { each: 30_000 });
+  const { found } = asked;
+  const rows = useMemo(
+    () => found?.records.map((record) => ({ ...record, id: record.number })),
+    [found],
+  );
+  return html`<h1 class="heading">Changes by administrators</h1>
+    <section class="box everybody">
+      <${Unread} asked=${asked} what="the audit log" />
+      ${
+        rows &&
+        html`<${Table}
+            label="The audit log"
+            columns=${COLUMNS}
+            rows=${rows}
+            sort=${view.value.by || "-when"}
+            onSort=${(by) => adjust({ by }, { typing: true })}
+          />
+          <p class="shown">
+            ${figure(rows.length)} of ${count(found.count, "change")}.
+            ${rows.length < found.count && " Each server has all of them in its audit file."}
+          </p>`
+      }
+    </section>`;
+}

@@ -1,0 +1,295 @@
+"""The page answers people, and an administrator works in it."""
+
+import re
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from support.processes import wait_for
+
+from licraft.licensing.codes import make_code
+from page.browser import missing
+from page.pages import FIELD, ODD, headline, press, row, serious_faults
+
+if reason := missing():
+    pytest.skip(reason, allow_module_level=True)
+
+from playwright.sync_api import expect
+
+PHONE = {"width": 360, "height": 740}
+
+
+def find(page, text):
+    """Type into the one field; returns the part with the answer."""
+    page.get_by_role("searchbox", name=FIELD).fill(text)
+    return page.get_by_role("region", name="What was found")
+
+
+def settle(pool, **settings):
+    """Change settings of the pool."""
+    assert pool.ask("alpha", "PUT", "/v1/pool", settings).status == 200
+
+
+def install_policy(pool, rules):
+    number = pool.get("alpha", "/v1/policy")["number"] + 1
+    text = f"number: {number}\nrules:\n{rules}"
+    assert pool.ask("alpha", "PUT", "/v1/policy", {"text": text}).status == 200
+
+
+def add_code(pool, **fields):
+    code = make_code(pool.vendor, **fields)
+    assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
+
+
+# -- the one field -------------------------------------------------------------------------
+
+
+def test_somebody_who_was_denied_learns_why_and_whom_to_ask(look, pool):
+    page = look("#/settings")
+    press(page, "Change whom to ask")
+    page.get_by_role("dialog").get_by_role("textbox").fill(f"{ODD} it@example.com, 4711")
+    press(page, "Save")
+    answer = find(page, "Eve").locator(".person")
+    expect(answer).to_contain_text(re.compile(r"eve was denied cad at [\d:]+: .*12 of 12 seats"))
+    expect(answer).to_contain_text(f"Ask a colleague who has a seat, or {ODD} it@example.com, 4711")
+    expect(answer).to_contain_text("eve has 2 seats: 2 of sim.")
+    mail = answer.get_by_role("link", name="it@example.com")
+    expect(mail).to_have_attribute("href", "mailto:it@example.com")
+    press(page, "Undo")
+    expect(answer).not_to_contain_text("it@example.com")
+    assert page.evaluate("window.hit") is None
+
+
+def test_somebody_whom_a_rule_shuts_out_is_not_taken_for_a_namesake(look, pool):
+    install_policy(pool, "- deny: sim\n  for: an\n  say: ask the design office\n")
+    page = look()
+    found = find(page, "an")
+    expect(found).to_contain_text("Nobody called “an” has seats")
+    found.get_by_role("combobox").select_option("sim")
+    expect(found.locator(".now")).to_contain_text(re.compile("No. Closed to an .*design office"))
+    found.get_by_role("combobox").select_option("x%2Fy ?&#")
+    expect(found.locator(".now")).to_have_text("A seat is free now: start the program.")
+    found.get_by_role("link", name="Line 4").click()
+    expect(page.locator(".marked").first).to_contain_text("for: an")
+
+
+@pytest.mark.long
+def test_the_ninth_in_the_queue_is_told_the_place_and_can_be_reached(look, pool):
+    queue = [
+        {"place": at, "id": f"c{at}", "feature": "cad", "count": 1, "server": "beta"}
+        | {"client": {"user": f"user{at}", "host": "ws"}, "since": f"{datetime.now(UTC):%FT%TZ}"}
+        for at in range(1, 15)
+    ]
+    told = {"waiting": queue, "total": 14, "usual": {"cad": 360}, "silent": []}
+    page = look("#/feature/cad")
+    page.route("**/v1/queue*", lambda route: route.fulfill(json=told))
+    expect(page.locator(".wanting")).to_contain_text("6 of 14")
+    press(page, "Show all")
+    expect(page.get_by_role("button", name="Serve user14 first")).to_be_visible()
+    answer = find(page, "user12").locator(".person")
+    expect(answer).to_contain_text("user12 is 12th in the queue for cad")
+    expect(answer).to_contain_text("Others have waited 6 min of late.")
+    page.unroute("**/v1/queue*")
+
+
+def test_laptops_and_servers_are_found(look, pool):
+    client = {"user": "greta", "host": "lap9"}
+    taken = {"feature": "sim", "id": "lap9", "machine": ["id.1"], "client": client}
+    assert pool.ask("beta", "POST", "/v1/offline", taken).status == 201
+    page = look()
+    found = find(page, "lap9")
+    expect(found).to_contain_text("lap9 has 1 seat offline: 1 of sim.")
+    expect(found.get_by_role("button", name="Write off what greta has offline")).to_be_visible()
+    expect(find(page, "gam").get_by_role("button", name="Drain gamma")).to_be_visible()
+
+
+def test_a_colleague_asks_for_a_seat_and_the_holder_sees_it(look, pool):
+    page = look("#/feature/cad", token=pool.client)
+    press(page, "Ask bob for the seat")
+    page.get_by_label("Your name").fill("yuri")
+    page.get_by_label("A note").fill(ODD)
+    press(page, "Ask")
+    expect(page.locator(".done")).to_contain_text("bob is asked for a seat of cad")
+    asks = look("#/?find=bob").locator(".asks")
+    expect(asks).to_contain_text("yuri asked bob on ws1 for a seat of cad")
+    expect(asks).to_contain_text(ODD)
+    assert len(pool.holders("alpha", "?user=bob")) == 1
+
+
+# -- lists ---------------------------------------------------------------------------------
+
+
+def test_lists_are_filtered_and_sorted_by_the_address(look):
+    page = look()
+    names = page.locator(".feature h2")
+    page.get_by_role("link", name="Denied today").click()
+    expect(names).to_have_text(["cad"])
+    assert page.url.endswith("#/?show=denied")
+    look("#/?sort=free")
+    expect(names).to_have_text(["sim", "x%2Fy ?&#", "cad"])
+    look("#/holders")
+    for _ in range(2):
+        press(page, "Seats")
+    expect(page.locator("td.seats")).to_have_text(["5", "4", "3", "2"])
+    assert page.url.endswith("#/holders?by=-seats")
+    page.get_by_role("link", name="Silent").click()
+    expect(page.get_by_text("No program is silent.")).to_be_visible()
+
+
+@pytest.mark.long
+def test_the_clicked_row_stays_under_the_pointer(look):
+    page = look("", viewport={"width": 1280, "height": 400})
+    expect(page.get_by_role("region", name="Who has seats of cad")).to_be_visible()
+    expect(page.locator(".codes").last).to_contain_text("12 seats")
+    name = page.get_by_role("button", name="sim", exact=True)
+    name.scroll_into_view_if_needed()
+    before = name.bounding_box()["y"]
+    name.click()
+    expect(page.get_by_role("region", name="Who has seats of sim")).to_be_attached()
+    assert name.bounding_box()["y"] == pytest.approx(before, abs=2)
+
+
+def test_on_paper_there_are_bars_and_no_buttons(look):
+    page = look()
+    expect(row(page, "cad")).to_be_visible()
+    page.emulate_media(media="print")
+    try:
+        expect(page.locator("button:visible, input:visible")).to_have_count(0)
+        expect(page.locator("header")).to_contain_text(str(datetime.now(UTC).year))
+        expect(page.locator(".bar s").first).to_have_css("print-color-adjust", "exact")
+    finally:
+        page.emulate_media(media="screen")
+
+
+# -- an administrator's work ---------------------------------------------------------------
+
+
+def test_all_seats_of_a_machine_are_taken_back_in_one_step(look, pool):
+    for at, host in enumerate(["ws5", "ws5", "ws5", "ws55"]):
+        client = {"user": f"max{at}", "host": host}
+        assert pool.checkout(pool.names[at % 3], "sim", client=client).status == 201
+    page = look()
+    find(page, "ws5")
+    press(page, "Take all back from ws5", "Take 3 seats back")
+    expect(page.locator(".done")).to_contain_text("Took 3 seats back from ws5: 3 of sim.")
+    (left,) = pool.holders("alpha", "?search=ws5")
+    assert left["client"]["host"] == "ws55"
+
+    press(page, "Take back from max3")
+    assert pool.ask("alpha", "DELETE", f"/v1/authorizations/{left['id']}").status == 204
+    press(page, "Take back")
+    expect(page.locator(".done")).to_contain_text("max3 has given it back already.")
+
+
+def test_a_policy_is_tried_before_it_counts_and_undone(look, pool):
+    install_policy(pool, "- deny: sim\n  for: carl\n")
+    before = pool.get("alpha", "/v1/policy")
+    number = before["number"]
+    page = look("#/policy")
+    expect(headline(page)).to_have_text(f"Policy {number}")
+    press(page, "Change")
+    text, said = page.get_by_label("The text of the new policy"), page.locator(".difference")
+    text.fill("number: [")
+    expect(said.locator(".bad")).to_contain_text("line")
+    text.fill(f"number: {number + 1}\nrules:\n- deny: cad\n  for: ann, carl\n")
+    expect(said).to_contain_text("would refuse ann.")
+    assert pool.get("alpha", "/v1/policy")["number"] == number
+    press(page, f"Install policy {number + 1}")
+    expect(page.locator(".policy")).to_contain_text("for: ann, carl")
+    press(page, "Undo")
+    expect(headline(page)).to_have_text(f"Policy {number + 2}")
+    assert pool.get("alpha", "/v1/policy")["text"].split("\n")[1:] == before["text"].split("\n")[1:]
+
+
+@pytest.mark.long
+def test_a_line_of_trouble_leads_to_its_place(look, pool):
+    add_code(pool, feature="constructor", count=2, expires=datetime.now(UTC).date() + timedelta(9))
+    page = look()
+    expect(row(page, "constructor")).to_contain_text("ends ")
+    line = page.locator(".trouble li", has_text="constructor")
+    expect(line).to_contain_text(re.compile(r"expires on \d+ [A-Z]"))
+    line.get_by_role("button", name="Install or add").click()
+    expect(page.get_by_label("A license file, or")).to_be_visible()
+    press(page, "Cancel")
+    press(page, "constructor")
+    expect(row(page, "constructor")).to_contain_text("all seats are free")
+
+
+@pytest.mark.long
+def test_an_administrator_gets_a_token_and_the_log_has_the_name(look, pool):
+    page = look("#/settings")
+    press(page, "Add an administrator")
+    page.get_by_label("Name", exact=True).fill("erika")
+    press(page, "Make a token")
+    token = page.get_by_label("The token of erika").input_value()
+    own = look("#/", token=token)
+    expect(own.locator("header")).to_contain_text("erika")
+    press(own, "Drain gamma", "Drain")
+    press(own, "Undo")
+    expect(own.locator(".done")).to_contain_text("Undone.")
+    own.get_by_role("link", name="Log", exact=True).click()
+    expect(own.get_by_role("row").nth(1)).to_contain_text(re.compile("erika.*gamma"))
+    press(page, "Remove erika", "Remove")
+    expect(own.locator(".warning")).to_contain_text("Your token is no longer valid")
+
+
+def test_guests_see_as_much_as_the_settings_allow(look, pool):
+    settle(pool, contact="Erika, 4711")
+    guest = look("#/feature/cad", token="")
+    expect(guest.locator("form")).to_contain_text("If you have none, ask Erika, 4711.")
+    page = look("#/settings")
+    press(page, "Change what guests see")
+    page.get_by_label("without names").check()
+    press(page, "Save")
+    expect(guest.get_by_role("region", name="Who has seats of cad")).to_be_visible()
+    expect(guest.locator(".open")).to_contain_text("Erika, 4711")
+    expect(guest.locator(".denied")).to_contain_text("Somebody wanted 2 seats")
+    expect(guest.locator("main")).not_to_contain_text(re.compile("ann|eve |not known"))
+    settle(pool, public_names=True)
+    guest.reload()
+    expect(guest.get_by_role("button", name="Ask ann for the seat")).to_be_visible()
+    expect(find(guest, "eve")).to_contain_text("eve was denied cad")
+    settle(pool, public=False, public_names=False, contact="")
+
+
+@pytest.mark.long
+def test_somebody_who_waits_is_told_the_place(look, pool):
+    with ThreadPoolExecutor() as waiting:
+        for at, user in enumerate(("nora", "otto"), 1):
+            waiting.submit(
+                pool.checkout, "gamma", "cad", wait=25, client={"id": user, "user": user}
+            )
+            wait_for(lambda at=at: pool.get("beta", "/v1/queue")["total"] == at, 20.0, "it waits")
+        answer = find(look(), "otto").locator(".person")
+        expect(answer).to_contain_text("otto is 2nd in the queue for cad")
+
+
+@pytest.mark.long
+def test_notices_are_seen_and_tested(look, pool):
+    told = pool.directory / "told"
+    with (pool.directory / "beta.yaml").open("a") as config:
+        config.write(f"\nnotify:\n  command: [tee, -a, {told}]\n")
+    pool.stop("beta")
+    pool.start("beta")
+    pool.wait_ready(within_s=60.0)
+    page = look("#/settings", at="beta")
+    press(page, "Send a test", "Send")
+    expect(page.locator(".done")).to_contain_text("The test was sent by command.")
+    assert "test" in told.read_text().lower()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "options", [{"color_scheme": "dark"}, {"viewport": PHONE}], ids=["dark", "phone"]
+)
+def test_axe_finds_no_serious_fault_in_any_view(look, pool, options):
+    install_policy(pool, "- deny: sim\n  for: carl\n")
+    page = look("#/", **options)
+    views = {"?find=eve": ".now", "holders": "td", "log": "td", "settings": "code", "policy": "ol"}
+    for view, part in views.items():
+        page.goto(f"{pool.urls['alpha']}/#/{view}")
+        expect(page.locator(f"main {part}").first).to_be_visible()
+        assert serious_faults(page) == [], view
+    press(page, "Change")
+    expect(page.locator(".difference")).to_contain_text("1 rule")
+    assert serious_faults(page) == []
