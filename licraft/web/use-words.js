@@ -61,8 +61,8 @@ export function headline(sheet, features) {
   const rest = idle.length ? `${some(idle, (use) => figure(use.idle))} ${verb} idle.` : "";
   if (toBuy.length) return { bad: `Buy ${some(toBuy, (use) => `${figure(use.buy)} more`)}.`, rest };
   if (short.length) {
-    const lacked = some(short, (use) => figure(lacking(use)));
-    return { bad: `${lacked} lacked; too little is known to say how many to buy.`, rest };
+    const bad = `People wanted ${some(short, (use) => `${figure(lacking(use))} more`)}.`;
+    return { bad, rest: `Too little is known to say how many to buy. ${rest}`.trim() };
   }
   if (byDay(sheet) && isShort({ first: sheet.steps[0], last: sheet.last })) {
     return { rest: "Less than a week is known: too little to say how many seats are enough." };

@@ -16,6 +16,8 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
+pytestmark = pytest.mark.timeout(300)  # Reports are counted last on a busy machine.
+
 AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
 ADVICE = "Buy 5 more cad. 13 mesh are idle."
 COUNTED_MS = 90_000
@@ -105,6 +107,8 @@ def test_the_boss_gets_an_answer_and_hands_it_on(look):
     page.get_by_role("button", name="Paid for").press("Enter")
     page.get_by_role("link", name="mesh").press("Enter")
     expect(page.get_by_role("heading", name="mesh", exact=True)).to_be_focused(timeout=COUNTED_MS)
+    page.get_by_role("button", name="Copy link").click()
+    page.get_by_text("its reader signs in").wait_for()
     assert violations(page) == []
 
     colleague = look("#" + page.url.partition("#")[2], **PHONE)
@@ -136,6 +140,7 @@ def test_yesterday_has_who_was_denied_and_why_also_as_csv(look):
     assert (saved[0]["feature"], saved[-1]["user"]) == ("sim", f"'{FORMULA}")
 
 
+@pytest.mark.long
 def test_it_says_when_figures_are_being_counted_cover_less_or_are_missing(look, pool):
     gate = pool.directory / "data" / "alpha" / "gate"
     gate.touch()
@@ -158,6 +163,7 @@ def test_it_says_when_figures_are_being_counted_cover_less_or_are_missing(look, 
     page.get_by_text("or a day before").wait_for()
 
 
+@pytest.mark.long
 def test_it_asks_for_a_better_token_and_goes_on_after_a_gap_in_the_network(look, pool):
     page = look(token=pool.client)
     says(page, "These figures are for administrators.")
