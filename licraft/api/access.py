@@ -11,7 +11,10 @@ from enum import Enum
 from urllib.parse import unquote_to_bytes
 
 from licraft.api.replies import Reply
+from licraft.api.roles import Also
 from licraft.core.outcomes import Code
+from licraft.monitoring.administrators import ADMINISTERS, Me
+from licraft.server.administration.administrators import Admitted
 from licraft.server.log.requester import Requester
 from licraft.wire import Problem
 
@@ -49,7 +52,7 @@ class Tokens:
         return cls(admin=frozenset([admin]), client=frozenset([client]))
 
 
-_Lasting = tuple[Access, bytes | None, Callable[[Problem], Reply]]
+_Lasting = tuple[Access, bytes | None, Also, Callable[[Problem], Reply]]
 """The access and Authorization header of a call under way, and its reply if it gets refused."""
 
 
@@ -58,6 +61,9 @@ class AccessControl:
 
     def __init__(self, tokens: Tokens | None) -> None:
         self._lasting: dict[asyncio.Future[Reply], _Lasting] = {}
+        self._admitted = Admitted()
+        self._people: dict[str, tuple[str, str]] = {}
+        """The name and role of each administrator, by the SHA-256 of the token."""
         self.accept(tokens)
 
     def accept(self, tokens: Tokens | None) -> None:
@@ -68,31 +74,47 @@ class AccessControl:
         for future in self._lasting:
             self._refuse(future)
 
+    def admit(self, admitted: Admitted) -> None:
+        """Admit these administrators and guests from now on, also for calls that are under way."""
+        self._admitted = admitted
+        self._people = {a.sha256: (name, a.role) for name, a in admitted.administrators.items()}
+        for future in self._lasting:
+            self._refuse(future)
+
     def when_refused(
-        self, access: Access, authorization: bytes | None, reply: Callable[[Problem], Reply]
+        self,
+        access: Access,
+        authorization: bytes | None,
+        reply: Callable[[Problem], Reply],
+        also: Also = Also.NOBODY,
     ) -> asyncio.Future[Reply]:
         """Get a future that has the `reply` to a call under way once new tokens refuse it.
 
         Cancel it when the call is over.
         """
         future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
-        self._lasting[future] = access, authorization, reply
+        self._lasting[future] = access, authorization, also, reply
         future.add_done_callback(self._lasting.pop)
         self._refuse(future)  # Its body may have come after the tokens have changed.
         return future
 
     def _refuse(self, future: asyncio.Future[Reply]) -> None:
         """Answer a call that is under way if it is not allowed."""
-        access, authorization, reply = self._lasting[future]
-        refused = self.refusal(access, authorization)
+        access, authorization, also, reply = self._lasting[future]
+        refused = self.refusal(access, authorization, also)
         if refused is not None and not future.done():
             future.set_result(reply(refused))
 
-    def refusal(self, access: Access, authorization: bytes | None) -> Problem | None:
+    def refusal(
+        self, access: Access, authorization: bytes | None, also: Also = Also.NOBODY
+    ) -> Problem | None:
         """Why a call with this header is not allowed: 401 or 403 `not_authorized`, or None."""
         if self._open or access is Access.OPEN:
             return None
         if authorization is None:
+            names = also is Also.GUESTS_WITH_NAMES and self._admitted.public_names
+            if self._admitted.public and (also is Also.GUESTS or names):
+                return None
             return _refused(
                 401,
                 "this call needs an access token: set LICRAFT_TOKEN, or send the header"
@@ -106,6 +128,11 @@ class AccessControl:
         header = _canonical(authorization)
         if _matches(header, self._admin):
             return None
+        person = self._people.get(_digest(header))
+        if person is not None:
+            if person[1] == ADMINISTERS or also is Also.READERS:
+                return None
+            return _refused(403, f"the token of {person[0]} may only read")
         if not _matches(header, self._client):
             if _matches(header.translate(None, b"\"'"), (*self._client, *self._admin)):
                 return _refused(401, "the access token is in quotes: send it without them")
@@ -122,11 +149,35 @@ class AccessControl:
         who = "anybody"
         if not self._open:
             header = _canonical(authorization or b"")
-            role = "admin" if _matches(header, self._admin) else "client"
-            who = f"{role} {hashlib.sha256(header.partition(b' ')[2]).hexdigest()[:8]}"
+            digest = _digest(header)
+            if (person := self._people.get(digest)) is not None:
+                return Requester(f"{person[0]} ({person[1]} {digest[:8]})", address)
+            who = f"{'admin' if _matches(header, self._admin) else 'client'} {digest[:8]}"
         name = unquote_to_bytes(user[:_MAX_USER_BYTES]).decode("utf-8", "replace")
         name = "".join(c for c in name if c.isprintable())[:_MAX_USER]
         return Requester(f"{who} ({name})" if name else who, address)
+
+    def me(self, authorization: bytes | None) -> Me | Problem:
+        """Who a caller is by its token, and what it may see; a problem if that is not valid."""
+        admitted = self._admitted
+        if authorization is None and not self._open:
+            names = admitted.public and admitted.public_names
+            return Me("guest", "", admitted.public, names, admitted.contact)
+        refused = self.refusal(Access.ANY, authorization, Also.READERS)
+        if refused is not None:
+            return refused
+        name, role = "", ADMINISTERS
+        if not self._open:
+            header = _canonical(authorization or b"")
+            by_file = "", ADMINISTERS if _matches(header, self._admin) else "client"
+            name, role = self._people.get(_digest(header), by_file)
+        return Me(role, name, True, True, admitted.contact)
+
+
+def _digest(header: bytes) -> str:
+    """The SHA-256 of the token in a canonical header; empty if it has none."""
+    scheme, _, token = header.partition(b" ")
+    return hashlib.sha256(token).hexdigest() if scheme == b"Bearer" else ""
 
 
 def _headers(tokens: Iterable[str]) -> tuple[bytes, ...]:

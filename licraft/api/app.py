@@ -133,8 +133,13 @@ class App:
         authorization = headers.get(b"authorization")
         refused = endpoint.refusal(authorization)
         if refused is not None:
-            return refused
-        if call.access is Access.ADMIN and headers.get(b"sec-fetch-site") in _FOREIGN:
+            forms = endpoint.for_guests if authorization is None else ()
+            for_guest = next((form for form in forms if form.refusal(None) is None), None)
+            if for_guest is None:
+                return refused
+            endpoint = for_guest
+        unproved = authorization is None and request.method not in _READS
+        if (call.access is Access.ADMIN or unproved) and headers.get(b"sec-fetch-site") in _FOREIGN:
             detail = "another website asked this browser for a change of the pool"
             return problem_reply(Problem(403, Code.NOT_AUTHORIZED, detail))
         # llhttp has checked that Content-Length, if there is one, is a number.

@@ -59,7 +59,7 @@ class Call:
     media: str = "application/json"
     """The media type of the answer."""
     also: Also = Also.NOBODY
-    """Who may make it beside those with the tokens of `access`; see `others`."""
+    """The callers beside those with the tokens of `access`; see `others`."""
 
     @property
     def others(self) -> Also:

@@ -13,6 +13,7 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, Raw, Struct, json
 
 from licraft.api.access import Access
+from licraft.api.administrator_calls import ADMINISTRATOR_CALLS
 from licraft.api.booking_calls import BOOKING_CALLS
 from licraft.api.call import Ask, Call, Parameter
 from licraft.api.desk_calls import DESK_CALLS
@@ -587,4 +588,4 @@ _CHANGES = (
 )
 
 _OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *DESK_CALLS, *POOL_CALLS, *REPORT_CALLS)
-CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES)
+CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES, *ADMINISTRATOR_CALLS)

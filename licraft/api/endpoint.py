@@ -18,7 +18,9 @@ from licraft.api.decoding import (
     parse_query,
 )
 from licraft.api.encoding import problem_reply, reply
+from licraft.api.guests import guest_calls
 from licraft.api.replies import Reply
+from licraft.api.roles import ME, Also
 from licraft.core.outcomes import Code
 from licraft.errors import InvariantBroken, NotExecuted, OutcomeUnknown, Overloaded
 from licraft.server.license_server import LicenseServer
@@ -41,13 +43,17 @@ class Endpoint:
         self.call = call
         self._server = server
         self._access = access
+        self._also = call.others
         self._ask = call.ask
         self._success = next(iter(call.answers))
         self._decode = _decoder(call.request)
+        forms = list(guest_calls(call)) if call.also is Also.NOBODY else []
+        self.for_guests: list[Endpoint] = [Endpoint(form, server, access) for form in forms]
+        """A caller without a token gets the first of these that allows it."""
 
     def refusal(self, authorization: bytes | None) -> Reply | None:
         """The refusal of a caller who may not make this call, by the Authorization header."""
-        refused = self._access.refusal(self.call.access, authorization)
+        refused = self._access.refusal(self.call.access, authorization, self._also)
         return None if refused is None else problem_reply(refused)
 
     def too_large(self) -> Reply:
@@ -60,7 +66,9 @@ class Endpoint:
 
         Cancel it when the call is over.
         """
-        return self._access.when_refused(self.call.access, authorization, self._cut_short)
+        return self._access.when_refused(
+            self.call.access, authorization, self._cut_short, self._also
+        )
 
     def _cut_short(self, refused: Problem) -> Reply:
         """The reply to a call that ends in the middle: a change may have been made."""
@@ -73,6 +81,8 @@ class Endpoint:
         """Note who asks for a change, for the audit, in the context of the request."""
         if self.call.access is Access.ADMIN:
             REQUESTER.set(self._access.requester(authorization, user, address))
+        elif self.call.access is Access.OPEN:
+            ME.set(self._access.me(authorization))
 
     def answer(
         self, body: bytes, path: Mapping[str, str] = _NO_PARAMETERS, query: bytes = b""

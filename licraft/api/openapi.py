@@ -12,7 +12,14 @@ from typing import Any
 import msgspec
 
 from licraft import __version__, wire
-from licraft.api import booking_calls, desk_calls, offline_calls, pool_calls, report_calls
+from licraft.api import (
+    administrator_calls,
+    booking_calls,
+    desk_calls,
+    offline_calls,
+    pool_calls,
+    report_calls,
+)
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
 from licraft.api.calls import CALLS, CLIENT_CALLS, Health
@@ -236,6 +243,7 @@ EXAMPLES: dict[str, Any] = {
     "ServerRequest": {"name": "delta", "api": "http://delta:7700", "peer": "delta:7800"},
     "ServerAnswer": {"name": "delta", "state": "joining", "index": 814},
     "Health": {"alive": True},
+    **administrator_calls.EXAMPLES,
     **desk_calls.EXAMPLES,
     **offline_calls.EXAMPLES,
     **booking_calls.EXAMPLES,

@@ -10,7 +10,7 @@ from licraft.wire import Problem
 
 
 class Also(Enum):
-    """Who else may make a call. A person who administers may make all."""
+    """The other callers of a call. A person who administers may make all."""
 
     NOBODY = "nobody"
     READERS = "readers"

@@ -45,6 +45,9 @@ FIELDS = {
     "whole": "Whether these are all features, and replace those of earlier answers",
     "gone": "The features that the pool no longer has",
     "ask": "A colleague asks for the seats",
+    "administrators": "The people who have tokens of their own",
+    "sees": "Whether the caller may see the seats",
+    "sees_names": "Whether the caller may see the names of users and machines",
     "asks": "The asks for seats, the newest first",
     "channels": "The ways by which the answering server tells people",
     "notices": "The trouble and advice that people are told of",
@@ -224,6 +227,15 @@ FIELDS = {
 _OWN = {
     **report_calls.FIELDS,
     "AskNote.id": "Names the ask",
+    "Me.role": "guest (no token), client, reads or administers",
+    "Me.name": "The name of the token; empty for those of the pool's files",
+    **{
+        f"Administrator{kind}.{field}": text
+        for kind in ("Request", "Token", "View")
+        for field, text in (("name", "The person's name"), ("role", "reads or administers"))
+    },
+    "AdministratorToken.token": "The access token; the pool cannot tell it again",
+    "AdministratorView.since": "When the token was made, by the pool's clock",
     "Ask.id": "Names the ask",
     "Ask.client": "The holder",
     "ChannelView.kind": "mail, webhook or command",

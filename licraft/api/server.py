@@ -26,6 +26,7 @@ from licraft.api.proxies import Network
 from licraft.machine.certificates import certificates_in, last_end_s, load_pair, read_pem
 from licraft.machine.listening import listen
 from licraft.machine.timers import until_next
+from licraft.server.administration.administrators import Admitted
 from licraft.server.license_server import LicenseServer
 
 _BACKLOG = 2048
@@ -106,6 +107,11 @@ class ApiServer:
         for connection in self._connections():
             if connection.transport.get_extra_info("sockname")[1] in ports:
                 connection.shutdown()
+
+    def admit(self, admitted: Admitted) -> None:
+        """Admit other administrators and guests from now on."""
+        self._access.admit(admitted)
+        self._shared.heads.clear()
 
     async def read_certificate(self) -> None:
         """Read the certificate and its key again, for connections from now on.

@@ -39,6 +39,7 @@ COMMANDS = {
     "license": "Install, show and check license files.",
     "report": "Report on past use, and how many seats are enough.",
     "policy": "Say who may use which features.",
+    "admin": "Give administrators tokens of their own.",
     "audit": "Show and verify the record of administrators' changes.",
     "pool": "Change, save and restore a pool, or print its key.",
     "distribution": "Set how many seats each server should have.",

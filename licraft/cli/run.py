@@ -173,6 +173,7 @@ async def start(
             proxies=settings.api.proxies,
         )
         await running.server.know_rules()  # Meanwhile programs turn to the other servers.
+        running.server.administrators.tell(api.admit)
         await when_there(api.start)
     except BaseException:
         await running.stop()

@@ -164,7 +164,7 @@ class PoolState:
     former_ttl_s: float = field(default=0.0, metadata=since(3))
     """A longer `ttl_s` of before, while clients may still rely on it."""
     contacts: dict[str, str] = field(default_factory=dict, metadata=since(3))
-    """Whom people can ask, by feature; by an empty name for all others."""
+    """The contact for people, by feature; by an empty name for all others."""
     public: bool = field(default=False, metadata=since(3))
     """Whether everybody may see the seats without a token."""
     public_names: bool = field(default=False, metadata=since(3))
@@ -215,7 +215,7 @@ class PoolState:
         return {s.name: s.license_conflict for s in servers if s.license_conflict}
 
     def contact(self, feature: str) -> str:
-        """Whom people can ask about a feature; empty if nobody is named."""
+        """The contact for a feature; empty if nobody is named."""
         return self.contacts.get(feature) or self.contacts.get("", "")
 
     def available(self) -> list[str]:

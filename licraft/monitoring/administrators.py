@@ -1,4 +1,4 @@
-"""Administrators with tokens of their own, and what a caller may do."""
+"""Administrators with tokens of their own, and the role of a caller."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class AdministratorList(Struct):
 
 
 class Me(Struct):
-    """`GET /v1/me`: who the caller is by its token, and what it may see."""
+    """`GET /v1/me`: the caller's role and name, and whether it sees seats and names."""
 
     role: str
     name: str

@@ -25,6 +25,7 @@ from licraft.bookings import (
     BookingView,
 )
 from licraft.errors import InvariantBroken, NotExecuted, OutcomeUnknown, Overloaded
+from licraft.monitoring.administrators import AdministratorList, AdministratorToken
 from licraft.monitoring.asks import Ask, AskList
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
@@ -152,6 +153,8 @@ class FakeLicenseServer:
         self.engine = self.lease = self.state = self.grants = self.denials = MagicMock()
         self.access_rules = MagicMock()
         self.followed_features = answering(since=FeatureChanges)
+        self.administrators = answering(listed=AdministratorList, add=AdministratorToken)
+        self.administrators.remove = lambda _: None
         self.asks = answering(make=Ask, listed=AskList)
         self.notices = answering(listed=NoticeList, test=NoticeList)
         self.preview_policy = answering(preview=PolicyPreview).preview

@@ -1,4 +1,4 @@
-"""Changes the settings of a whole pool: its `ttl`, its name, whom to ask, and what is public."""
+"""Changes the settings of a whole pool: its `ttl`, its name, its contacts, and its public view."""
 
 from __future__ import annotations
 

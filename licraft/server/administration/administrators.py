@@ -30,7 +30,6 @@ class Admitted:
     public: bool = False
     public_names: bool = False
     contact: str = ""
-    """Whom the others can ask."""
 
 
 class Administrators:

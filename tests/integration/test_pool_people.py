@@ -1,0 +1,206 @@
+"""Administrators sign in as themselves, and guests see only what the pool has made public."""
+
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import msgspec
+import pytest
+from support.processes import wait_for
+
+from licraft.api.calls import CALLS
+from licraft.api.openapi import EXAMPLES
+
+pytest_plugins = ["support.pool_fixtures"]
+
+POLICY = """number: 1
+groups: {secret-group: [secret-denied]}
+rules:
+- deny: sim
+  for: group secret-group
+  say: ask secret-boss
+- deny: cam
+  for: everyone
+  say: ask secret-boss
+"""
+BY_NAME = ("user", "host", "project", "search", "id")
+
+
+def who(name):
+    secret = f"secret-{name}"
+    return {"id": secret, "user": secret, "host": f"{secret}-pc", "app": f"{secret}.exe"}
+
+
+def requests():
+    """Each call of the API, with the examples of its parameters and body."""
+    for call in CALLS:
+        given = {each.name: each.example for each in call.parameters if each.where == "path"}
+        body = b"" if call.request is None else b"codes: []"
+        if call.request not in (None, str):
+            body = msgspec.json.encode(EXAMPLES[call.request.__name__])
+        yield call, call.path.format(**given), body
+
+
+def make_public(pool, what):
+    assert pool.licraft("pool", "set", "--public", what, at="alpha").returncode == 0
+
+
+def bearer(token):
+    return {"authorization": f"Bearer {token}"} if token else {}
+
+
+def stream(pool, query="", token=""):
+    url = f"{pool.urls['alpha']}/v1/events{query}"
+    return httpx.stream("GET", url, headers=bearer(token), trust_env=False, timeout=30)
+
+
+def past_events(pool, token=""):
+    """The events that are kept: a stream has told them when it names its place."""
+    with stream(pool, "?last=9999", token) as answer:
+        lines = []
+        for line in answer.iter_lines():
+            if line.startswith("data:"):
+                lines.append(json.loads(line[5:]))
+            elif line.startswith("id:") and lines:
+                return lines
+    raise AssertionError(answer.status_code)
+
+
+@pytest.fixture(scope="module")
+def busy(enduring):
+    """A pool in which people with secret names hold, wait, are denied, book and are offline."""
+    pool = enduring
+
+    def ask(method, path, body, status):
+        answer = pool.ask("alpha", method, path, body, timeout_s=60)
+        assert answer.status == status, answer.body
+        return answer
+
+    ask("PUT", "/v1/pool", {"ttl": 3600, "contact": "the help desk"}, 200)
+    ask("PUT", "/v1/policy", {"text": POLICY, "anyway": True}, 200)
+    ask("POST", "/v1/administrators", {"name": "secret-admin", "role": "reads"}, 201)
+    seats = {"feature": "cad", "count": 98, "id": "secret-id", "client": who("holder"), "wait": 30}
+    held = ask("POST", "/v1/authorizations", seats, 201)
+    away = {"feature": "cad", "id": "secret-laptop", "machine": ["a" * 16], "client": who("away")}
+    ask("POST", "/v1/offline", away, 201)
+    job = {"id": "secret-job", "features": {"cad": 1}, "client": who("job"), "wait": 30}
+    ask("POST", "/v1/bookings", job, 201)
+    ask("POST", "/v1/asks", {"checkout": held["id"], "by": "secret-asker", "note": "secret"}, 201)
+    for feature, status in (("sim", 403), ("cad", 409), ("secret-feature", 404)):
+        ask("POST", "/v1/authorizations", {"feature": feature, "client": who("denied")}, status)
+    with ThreadPoolExecutor() as threads:
+        waits = {"feature": "cad", "wait": 600, "client": who("waiter")}
+        threads.submit(pool.ask, "beta", "POST", "/v1/authorizations", waits, timeout_s=600)
+        wait_for(lambda: pool.get("alpha", "/v1/queue")["total"], 30, "somebody waits")
+        wait_for(lambda: len(pool.get("alpha", "/v1/denials")["events"]) > 2, 30, "denials")
+        try:
+            yield pool
+        finally:
+            pool.checkin("alpha", held["token"])
+
+
+def open_to(pool, token):
+    """The answers to all calls that a token is not refused, by their names."""
+    found = {}
+    for call, path, body in requests():
+        if call.name == "usage":
+            url, headers = pool.urls["alpha"] + path, bearer(token)
+            if httpx.get(url, headers=headers, trust_env=False, timeout=30).status_code == 200:
+                found[call.name] = None
+        elif call.name != "events":
+            answer = pool.ask("alpha", call.method, path, content=body, token=token)
+            assert answer.status, call.name
+            if answer.status not in (401, 403):
+                found[call.name] = answer
+    return found
+
+
+def test_guests_see_nothing_at_first(busy):
+    make_public(busy, "nothing")
+    found = open_to(busy, "")
+    assert found.keys() == {"healthz", "readyz", "me"}
+    assert found["me"].body == {
+        **{"role": "guest", "name": "", "contact": "the help desk"},
+        **{"sees": False, "sees_names": False},
+    }
+    assert busy.ask("alpha", "GET", "/v1/events", token="").status == 401
+
+
+def test_without_names_no_call_tells_one(busy):
+    make_public(busy, "seats")
+    found = open_to(busy, "")
+    assert found.keys() - {"healthz", "readyz", "me"} == {
+        *("pool", "features", "feature", "feature_changes", "history"),
+        *("check", "list_authorizations", "queue", "denials"),
+    }
+    assert all(answer.status == 200 for answer in found.values())
+    lists = found["list_authorizations"]["authorizations"], found["queue"]["waiting"]
+    assert [len(each) for each in lists] == [1, 1]
+    events = past_events(busy)
+    assert {"granted", "denied", "waiting", "offline"} <= {event["kind"] for event in events}
+    paths = "/v1/features/cam/check", "/v1/features/nothing", "/v1/authorizations?server=none"
+    more = [busy.ask("alpha", "GET", path, token="").body for path in paths]
+    seen = json.dumps([[answer.body for answer in found.values()], events, more])
+    assert "secret" not in seen
+    assert "127.0.0.1" not in re.sub(r'"url": "[^"]*"', "", seen)
+    # The same calls have names for those who may see them.
+    assert "secret-boss" in busy.get("alpha", paths[0])["detail"]
+    assert "secret-admin" in json.dumps(past_events(busy, busy.admin))
+
+    for call, path, _ in requests():
+        for name in {each.name for each in call.parameters if each.where == "query"} & {*BY_NAME}:
+            asked = busy.ask("alpha", "GET", f"{path}?{name}=secret-holder", token="")
+            assert (call.name, name, asked.status) == (call.name, name, 401)
+
+
+def test_with_names_guests_see_people_but_not_the_work_of_administrators(busy):
+    make_public(busy, "names")
+    found = open_to(busy, "")
+    assert found.keys() - {"healthz", "readyz", "me"} == {
+        *("pool", "features", "feature", "feature_changes", "history"),
+        *("check", "list_authorizations", "queue", "denials"),
+        *("rules", "offline", "bookings", "asks", "ask"),
+    }
+    assert found["queue"]["waiting"][0]["client"]["user"] == "secret-waiter"
+    events = json.dumps(past_events(busy))
+    assert ("secret-holder" in events, "secret-admin" in events) == (True, False)
+    assert busy.ask("alpha", "GET", "/v1/pool", token="wrong").status == 401
+    url, foreign = f"{busy.urls['alpha']}/v1/asks", {"sec-fetch-site": "cross-site"}
+    assert httpx.post(url, json={}, headers=foreign, trust_env=False).status_code == 403
+    with stream(busy, "?user=secret-holder") as watching:
+        assert watching.status_code == 200
+        make_public(busy, "seats")
+        watching.read()  # It ends.
+
+
+def test_who_reads_changes_nothing(busy):
+    token = busy.licraft("admin", "add", "rita", "--role", "reads", at="alpha").stdout.strip()
+    found = open_to(busy, token)
+    looks = {call.name for call in CALLS if call.method == "GET"} - {"events", "saved"}
+    assert found.keys() == looks | {"preview_license", "preview_policy", "ask"}
+    assert (found["me"]["role"], found["me"]["name"]) == ("reads", "rita")
+    roles = [busy.ask("alpha", "GET", "/v1/me", token=t)["role"] for t in (busy.client, busy.admin)]
+    assert roles == ["client", "administers"]
+
+
+def test_an_administrator_is_named_in_the_audit_until_the_token_is_withdrawn(busy):
+    add = "admin", "add", "jürgen", "--role", "administers"
+    token = busy.licraft(*add, at="beta").stdout.strip()
+    assert "has a token" in busy.licraft(*add).stderr
+    assert "jürgen" in busy.licraft("admin", "list", at="beta").stdout
+    wait_for(lambda: busy.ask("alpha", "GET", "/v1/me", token=token).status == 200, 30, "it counts")
+    assert busy.ask("alpha", "PUT", "/v1/pool", {"shown_as": "Acme"}, token=token).status == 200
+    audit = busy.get("alpha", "/v1/audit")
+    assert audit["records"][-1]["who"].startswith("jürgen (administers ")
+    assert token not in json.dumps([audit.body, busy.get("alpha", "/v1/saved").body])
+
+    def check_in():  # The server remembers the heads of such requests.
+        return busy.ask("alpha", "POST", "/v1/checkins", {"tokens": []}, token=token).status
+
+    assert [check_in() for _ in range(5)] == [200] * 5
+    with stream(busy, token=token) as watching:
+        assert busy.licraft("admin", "remove", "jürgen", at="gamma").returncode == 0
+        watching.read()  # It ends.
+    assert check_in() == 401
+    assert busy.licraft("admin", "remove", "jürgen").returncode == 1
