@@ -80,7 +80,7 @@ def test_the_use_of_a_lost_server_is_in_the_logs_of_the_others(make_pool, tmp_pa
 
 def log_of(pool: ServerPool, name: str) -> str:
     """The usage log of a server, as it is on its disk."""
-    (file,) = (pool.directory / "data" / name / "usage").iterdir()
+    (file,) = (pool.directory / "data" / name / "usage").glob("usage-*")
     return file.read_text()
 
 
