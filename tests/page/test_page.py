@@ -15,6 +15,8 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
+pytestmark = pytest.mark.timeout(300)
+
 # -- what it shows -------------------------------------------------------------------------
 
 

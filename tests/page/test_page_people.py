@@ -16,6 +16,8 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
+pytestmark = pytest.mark.timeout(300)
+
 PHONE = {"width": 360, "height": 740}
 
 
@@ -266,9 +268,11 @@ def test_somebody_who_waits_is_told_the_place(look, pool):
 
 @pytest.mark.long
 def test_notices_are_seen_and_tested(look, pool):
-    told = pool.directory / "told"
+    told, tell = pool.directory / "told", pool.directory / "tell"
+    tell.write_text(f"#!/bin/sh\ncat >> '{told}'\n")
+    tell.chmod(0o755)
     with (pool.directory / "beta.yaml").open("a") as config:
-        config.write(f"\nnotify:\n  command: [tee, -a, {told}]\n")
+        config.write("\nnotify:\n  command: tell\n")
     pool.stop("beta")
     pool.start("beta")
     pool.wait_ready(within_s=60.0)
