@@ -30,7 +30,7 @@ HOURS = 8
 STEP_S = 600
 
 SIZES: dict[str, dict[str, Any]] = {
-    "page-desk": {"viewport": {"width": 1180, "height": 900}},
+    "page-desk": {"viewport": {"width": 1180, "height": 860}},
     "page-dark": {"viewport": {"width": 1180, "height": 620}, "color_scheme": "dark"},
     "page-phone": {"viewport": {"width": 360, "height": 740}},
 }
@@ -119,6 +119,7 @@ def take(browser: Browser, url: str, name: str) -> None:
     page.route("**/v1/history*", hours_before)
     page.route("**/v1/authorizations*", earlier)
     page.goto(f"{url}/#/" if name in CLOSED else url)
+    page.wait_for_selector(".plot canvas" if name == "page-desk" else ".notes", timeout=60_000)
     page.wait_for_timeout(SETTLED_MS)
     picture = PICTURES / f"{name}.png"
     page.screenshot(path=picture)
@@ -144,7 +145,7 @@ def main() -> None:
             pool.checkout("beta", "cad", 3, client=client(31, "cad"))
             pool.checkout("alpha", "viewer", version="2027", client=client(7, "viewer"))
             for turn in (12, 33):
-                waiting.submit(pool.checkout, "gamma", "cad", wait=60, client=client(turn, "cad"))
+                waiting.submit(pool.checkout, "gamma", "cad", wait=600, client=client(turn, "cad"))
             with chromium() as browser:
                 for name in SIZES:
                     take(browser, pool.urls["alpha"], name)
