@@ -17,6 +17,7 @@ QUIET = (
     "--disable-component-update",
     "--disable-sync",
     "--no-sandbox",
+    "--explicitly-allowed-ports=10080",  # The tests' servers may get this port.
 )
 
 

@@ -123,6 +123,7 @@ def take(browser: Browser, url: str, name: str) -> None:
     page.wait_for_timeout(SETTLED_MS)
     picture = PICTURES / f"{name}.png"
     page.screenshot(path=picture)
+    page.unroute_all(behavior="ignoreErrors")
     context.close()
     size = picture.stat().st_size
     print(f"{picture.relative_to(ROOT)}: {size // 1000} kB")

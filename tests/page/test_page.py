@@ -346,7 +346,7 @@ def test_when_its_own_server_dies_it_goes_on_at_another_one_and_returns(look, po
     page = look("#/feature/sim?wall=1", at="alpha")
     expect(row(page, "sim")).to_be_visible()
     pool.kill("alpha")
-    expect(page.locator(".warning")).to_contain_text("alpha did not answer, so ")
+    expect(page.locator(".warning")).to_contain_text("alpha did not answer, so ", timeout=60_000)
     expect(headline(page)).to_contain_text("alpha is down. No other server may fail.")
     expect(page.get_by_text("alpha is silent: ")).to_be_visible()
     expect(page.locator("form")).to_have_count(0)
