@@ -278,7 +278,7 @@ def test_notices_are_seen_and_tested(look, pool):
     pool.wait_ready(within_s=60.0)
     page = look("#/settings", at="beta")
     press(page, "Send a test", "Send")
-    expect(page.locator(".done")).to_contain_text("The test was sent by command.")
+    expect(page.locator(".done")).to_contain_text("The test was sent by command to tell.")
     assert "test" in told.read_text().lower()
 
 
