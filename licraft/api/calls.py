@@ -13,12 +13,15 @@ from typing import Annotated, Any, Literal
 from msgspec import Meta, Raw, Struct, json
 
 from licraft.api.access import Access
+from licraft.api.administrator_calls import ADMINISTRATOR_CALLS
 from licraft.api.booking_calls import BOOKING_CALLS
 from licraft.api.call import Ask, Call, Parameter
+from licraft.api.desk_calls import DESK_CALLS
 from licraft.api.metrics import metrics_text
 from licraft.api.offline_calls import OFFLINE_CALLS
 from licraft.api.pool_calls import POOL_CALLS
 from licraft.api.queue_calls import QUEUE_CALLS
+from licraft.api.report_calls import REPORT_CALLS
 from licraft.core.outcomes import Code
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
@@ -584,5 +587,5 @@ _CHANGES = (
     ),
 )
 
-_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *POOL_CALLS)
-CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES)
+_OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *DESK_CALLS, *POOL_CALLS, *REPORT_CALLS)
+CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES, *ADMINISTRATOR_CALLS)

@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from licraft.api import report_calls
 from licraft.wire import HEARTBEAT_STATUSES
 
 _INT32 = 2**31
@@ -35,6 +36,27 @@ FIELDS = {
     "state": "The state of the server in a word",
     "pool": "The pool's name",
     "shown_as": "The name that people see of the pool; empty for its own",
+    "contact": "Whom people can ask, in the administrator's words; empty if nobody is named",
+    "contacts": "Whom people can ask about some features, by feature",
+    "public": "Whether everybody may see the seats without a token",
+    "public_names": "Whether they may see the names of users and machines, too",
+    "heard": "False if the answering server has no connection to this one",
+    "cursor": "Names this answer, for the next request",
+    "whole": "Whether these are all features, and replace those of earlier answers",
+    "gone": "The features that the pool no longer has",
+    "ask": "A colleague asks for the seats",
+    "administrators": "The people who have tokens of their own",
+    "sees": "Whether the caller may see the seats",
+    "sees_names": "Whether the caller may see the names of users and machines",
+    "asks": "The asks for seats, the newest first",
+    "channels": "The ways by which the answering server tells people",
+    "notices": "The trouble and advice that people are told of",
+    "fault": "Why the last message was not taken; empty if it was",
+    "told": "Whether people have been told",
+    "doubts": "The lines that look like a mistake",
+    "rule": "The rule in a line",
+    "by": "The colleague who asks",
+    "note": "The colleague's own words",
     "pool_key": "The public key of a pool, Ed25519 in base64url",
     "leader": "The server that leads, or null; for borrows, the seats that it gave",
     "priority": "The servers in the order in which clients try them",
@@ -188,7 +210,7 @@ FIELDS = {
     "other": "The other server, or the source of seats",
     "seconds": "For how long seats were held, or a request had waited",
     "times": "For how many denials it stands",
-    "asker": "In a usage log without names: the same for one user at one machine, for a day",
+    "asker": "Of an ask, who asks. In a usage log without names: the same for one user, for a day",
     "licensed": "The features of which a license has changed the seats, by name",
     "events": "The events",
     "place": "The place among those who wait for the feature: 1 is served next",
@@ -203,6 +225,29 @@ FIELDS = {
 """What the fields of all types mean, by name."""
 
 _OWN = {
+    **report_calls.FIELDS,
+    "AskNote.id": "Names the ask",
+    "Me.role": "guest (no token), client, reads or administers",
+    "Me.name": "The name of the token; empty for those of the pool's files",
+    **{
+        f"Administrator{kind}.{field}": text
+        for kind in ("Request", "Token", "View")
+        for field, text in (("name", "The person's name"), ("role", "reads or administers"))
+    },
+    "AdministratorToken.token": "The access token; the pool cannot tell it again",
+    "AdministratorView.since": "When the token was made, by the pool's clock",
+    "Ask.id": "Names the ask",
+    "Ask.client": "The holder",
+    "ChannelView.kind": "mail, webhook or command",
+    "ChannelView.to": "The addresses of a mail, the host of a webhook, the name of a command",
+    "NoticeView.text": "The trouble in a sentence",
+    "NoticeView.since": "When it was noted, by the pool's clock",
+    "NoticeView.over": "Whether it is over",
+    "NoticeView.advice": "Whether it is advice, and no trouble",
+    "PolicyPreview.number": "The number of the policy",
+    "PolicyPreview.missing": "The holders that the pool could not tell, in words",
+    "PolicyPreview.rules": "All rules, in their order",
+    "RuleEffect.refused": "The users or machines with seats whom the rule would refuse",
     "ServerList.version": "Grows with each change of the list",
     "PoolView.version": "The release of the server that answers",
     "PoolView.server": "The server that answers",

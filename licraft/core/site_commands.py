@@ -39,12 +39,35 @@ class RestorePool(Command):
 
 @dataclass(frozen=True, slots=True)
 class SetPool(Command):
-    """Change the `ttl` that clients are told, or the name that people see; None leaves one."""
+    """Change settings of the pool; None leaves one. An empty text in `contacts` removes one."""
 
     SINCE: ClassVar[int] = 3
 
     ttl_s: float | None = None
     shown_as: str | None = None
+    contacts: tuple[tuple[str, str], ...] = ()
+    public: bool | None = None
+    public_names: bool | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class AddAdministrator(Command):
+    """Accept the access token with this SHA-256 as that of a person."""
+
+    SINCE: ClassVar[int] = 3
+
+    name: str
+    role: str
+    sha256: str
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveAdministrator(Command):
+    """Withdraw a person's access token."""
+
+    SINCE: ClassVar[int] = 3
+
+    name: str
 
 
 @dataclass(frozen=True, slots=True)

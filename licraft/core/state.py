@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from datetime import date
 from enum import StrEnum
 
+from licraft.core.administrators import Administrator
 from licraft.core.audit import AuditTail
 from licraft.core.kept import Booking, Kept
 from licraft.core.license import NO_LICENSE, LicenseFile
@@ -162,6 +163,14 @@ class PoolState:
     """The log index at which an administrator last set `ttl_s`."""
     former_ttl_s: float = field(default=0.0, metadata=since(3))
     """A longer `ttl_s` of before, while clients may still rely on it."""
+    contacts: dict[str, str] = field(default_factory=dict, metadata=since(3))
+    """The contact for people, by feature; by an empty name for all others."""
+    public: bool = field(default=False, metadata=since(3))
+    """Whether everybody may see the seats without a token."""
+    public_names: bool = field(default=False, metadata=since(3))
+    """Whether they may see the names of users and machines, too."""
+    administrators: dict[str, Administrator] = field(default_factory=dict, metadata=since(3))
+    """By name. They are not saved with the pool: a withdrawn token must not come back."""
 
     @property
     def relied_s(self) -> float:
@@ -204,6 +213,10 @@ class PoolState:
         """The SHA-256 of each license file that contradicts the pool's, by server."""
         servers = self.servers.values()
         return {s.name: s.license_conflict for s in servers if s.license_conflict}
+
+    def contact(self, feature: str) -> str:
+        """The contact for a feature; empty if nobody is named."""
+        return self.contacts.get(feature) or self.contacts.get("", "")
 
     def available(self) -> list[str]:
         """The servers whose seats others may borrow, in priority order."""
