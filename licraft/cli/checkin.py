@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from licraft.cli.authorizations import say_what_is_missing
+from licraft.cli.common.consent import ask_at_terminal, yes_option
 from licraft.cli.common.failures import DENIED, OK
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.errors import Denied, InvalidRequest
@@ -21,8 +22,11 @@ if TYPE_CHECKING:
 @click.argument("id", required=False)
 @click.option("--host", metavar="HOST", help="Instead of ID: all checkouts of this machine.")
 @click.option("--user", metavar="USER", help="Instead of ID: all checkouts of this user.")
+@yes_option
 @pool_options
-def checkin(pool: PoolOptions, id: str | None, host: str | None, user: str | None) -> int:
+def checkin(
+    pool: PoolOptions, id: str | None, host: str | None, user: str | None, yes: bool
+) -> int:
     """Revoke checkouts (administrator).
 
     ID, HOST and USER are in the list of `licraft authorizations`. With --host and --user, both have
@@ -36,6 +40,9 @@ def checkin(pool: PoolOptions, id: str | None, host: str | None, user: str | Non
     """
     if (id is None) is not bool(host or user):
         raise click.UsageError("give the ID of a checkout, or a machine or user by an option")
+    whose = " on ".join(name for name in (user, host) if name)
+    if whose and not yes:
+        ask_at_terminal(f"Revoke all checkouts of {whose}? Their programs lose their seats.")
     with pool.client() as client:
         if id is not None:
             client.remove(id)
@@ -61,7 +68,6 @@ def checkin(pool: PoolOptions, id: str | None, host: str | None, user: str | Non
             if not (some and found.truncated):
                 break
     say_what_is_missing(found)
-    whose = " on ".join(name for name in (user, host) if name)
     pool.print({"removed": ids}, f"{len(ids)} checkouts of {whose} are revoked")
     return OK if ids else DENIED
 

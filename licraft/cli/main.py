@@ -20,45 +20,56 @@ from licraft import __version__
 from licraft.cli.common.failures import OK, end_with
 from licraft.cli.common.messages import show_any_letter
 
-COMMANDS = {
-    "status": "Show the pool: servers, seats and trouble.",
-    "check": "Tell each trouble of the pool once, for timers and monitoring.",
-    "top": "Watch the pool live.",
-    "why": "Say whether seats could be had now, and if not, why.",
-    "ask": "Ask a colleague for a seat.",
-    "free": "Print how many seats could be had now, for scripts.",
-    "features": "Show the seats of every feature.",
-    "servers": "List the license servers.",
-    "authorizations": "List the checkouts: who holds which seats.",
-    "queue": "Show who waits for seats, and who is next.",
-    "checkout": "Check out seats and hold them until Ctrl-C.",
-    "checkin": "Revoke checkouts (administrator).",
-    "exec": "Check out seats, run a command, check them in.",
-    "booking": "Book seats for a job before it begins.",
-    "offline": "Take seats along to a machine without a network.",
-    "license": "Install, show and check license files.",
-    "report": "Report on past use, and how many seats are enough.",
-    "policy": "Say who may use which features.",
-    "admin": "Give administrators tokens of their own.",
-    "audit": "Show and verify the record of administrators' changes.",
-    "pool": "Change, save and restore a pool, or print its key.",
-    "distribution": "Set how many seats each server should have.",
-    "allocations": "Put licensed seats in service, or retire them.",
-    "borrowing": "Limit how servers borrow seats from each other.",
-    "leader": "Choose the server that leads the pool.",
-    "server": "Add, drain and remove license servers.",
-    "lmstat": "Show the pool as FlexNet's lmstat does, for old tools.",
-    "slurm": "Tell Slurm how many seats there are and are in use.",
-    "openapi": "Print the description of the HTTP API (OpenAPI 3.0).",
-    "vendor": "Make keys, license codes and license files (vendor).",
-    "notify": "Send a test to the people whom a server tells of trouble.",
-    "init": "Write the files of a new pool.",
-    "deploy": "Give the servers their files from the pool's folder.",
-    "renew": "Renew the pool's certificates, and give them to its servers.",
-    "token": "Change an access token, and list the users of the old one.",
-    "run": "Run one license server in the foreground.",
-    "demo": "Try licraft: run a whole pool on this machine.",
+GROUPS = {
+    "Look at the pool": {
+        "status": "Show the pool: servers, seats and trouble.",
+        "check": "Tell each trouble of the pool once, for timers and monitoring.",
+        "top": "Watch the pool live.",
+        "why": "Say whether seats could be had now, and if not, why.",
+        "free": "Print how many seats could be had now, for scripts.",
+        "features": "Show the seats of every feature.",
+        "authorizations": "List the checkouts: who holds which seats.",
+        "queue": "Show who waits for seats, and who is next.",
+        "servers": "List the license servers.",
+        "report": "Report on past use, and how many seats are enough.",
+        "audit": "Show and verify the record of administrators' changes.",
+    },
+    "Hold seats": {
+        "exec": "Check out seats, run a command, check them in.",
+        "checkout": "Check out seats and hold them until Ctrl-C.",
+        "offline": "Take seats along to a machine without a network.",
+        "booking": "Book seats for a job before it begins.",
+        "ask": "Ask a colleague for a seat.",
+        "checkin": "Revoke checkouts (administrator).",
+    },
+    "Licenses and rules": {
+        "license": "Install, show and check license files.",
+        "policy": "Say who may use which features.",
+        "distribution": "Set how many seats each server should have.",
+        "allocations": "Put licensed seats in service, or retire them.",
+        "borrowing": "Limit how servers borrow seats from each other.",
+    },
+    "Run a pool": {
+        "demo": "Try licraft: run a whole pool on this machine.",
+        "init": "Write the files of a new pool.",
+        "deploy": "Give the servers their files from the pool's folder.",
+        "run": "Run one license server in the foreground.",
+        "server": "Add, drain and remove license servers.",
+        "leader": "Choose the server that leads the pool.",
+        "pool": "Change, save and restore a pool, or print its key.",
+        "renew": "Renew the pool's certificates, and give them to its servers.",
+        "token": "Change an access token, and list the users of the old one.",
+        "admin": "Give administrators tokens of their own.",
+        "notify": "Send a test to the people whom a server tells of trouble.",
+    },
+    "Other tools, and vendors": {
+        "lmstat": "Show the pool as FlexNet's lmstat does, for old tools.",
+        "slurm": "Tell Slurm how many seats there are and are in use.",
+        "openapi": "Print the description of the HTTP API (OpenAPI 3.0).",
+        "vendor": "Make keys, license codes and license files (vendor).",
+    },
 }
+COMMANDS = {name: line for group in GROUPS.values() for name, line in group.items()}
 """Each command with its line in `licraft --help`. `licraft.cli.NAME.NAME` is the command NAME."""
 
 
@@ -90,8 +101,10 @@ class Commands(click.Group):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands for `--help`, without importing any."""
-        with formatter.section("Commands"):
-            formatter.write_dl(list(COMMANDS.items()))
+        width = max(map(len, COMMANDS))
+        for title, group in GROUPS.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), line) for name, line in group.items()])
 
     def main(  # type: ignore[override]  # click's own signature differs between its versions
         self, args: Sequence[str] | None = None, standalone_mode: bool = True, **extra: Any

@@ -13,6 +13,7 @@ import os
 import resource
 import signal
 import socket
+import ssl
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -24,7 +25,7 @@ import uvloop
 
 from licraft.api.access import Tokens
 from licraft.api.server import ApiServer
-from licraft.cli.common.output import at_terminal
+from licraft.cli.common.output import at_terminal, printable, say
 from licraft.cli.common.server_processes import run_command
 from licraft.cli.common.types import Count
 from licraft.cli.processes import Sibling, further_servers, supervise
@@ -34,7 +35,7 @@ from licraft.configuration.secret_files import open_secrets, tokens_to_guess
 from licraft.configuration.settings import MAX_SERVERS, Settings
 from licraft.errors import LicenseError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
-from licraft.machine.certificates import Expiries, read_pem
+from licraft.machine.certificates import Expiries, load_pair, read_pem
 from licraft.machine.waiting import PATIENCE_S, NotThereYet, when_there
 from licraft.monitoring.credentials import fingerprint
 from licraft.replication.files import JOURNAL_NAME
@@ -68,7 +69,8 @@ _SERVING = ("serving", "recovering", "draining")
     default=1,
     help="Run so many servers here, each on a core, behind one port; default: 1.",
 )
-def run(config: Path, processes: int) -> None:
+@click.option("--check", is_flag=True, help="Read the configuration and its files, and end.")
+def run(config: Path, processes: int, check: bool) -> None:
     """Run one license server in the foreground.
 
     Ctrl-C or SIGTERM stops it: it hands its unused seats and leadership over first, and
@@ -82,6 +84,9 @@ def run(config: Path, processes: int) -> None:
     LICRAFT_LOG_LEVEL=debug licraft run --config pool/alpha.yaml
     """
     settings = load_settings(config, os.environ)
+    if check:
+        _check(config, settings)
+        return
     start_logging(settings)
     if variables := variables_in(os.environ):
         log.info("variables that count before %s: %s", config, ", ".join(variables))
@@ -98,6 +103,20 @@ def run(config: Path, processes: int) -> None:
         for number in (signal.SIGHUP, signal.SIGUSR2):
             signal.signal(number, signal.SIG_IGN)  # Until the new server listens to them.
         os.execv(sys.executable, run_command(config))
+
+
+def _check(config: Path, settings: Settings) -> None:
+    """Read the files that a start needs, and print likely mistakes; raises as a start would."""
+    read_tokens(settings)
+    if (peer := settings.peer_tls) is not None:
+        PeerCredentials(peer.ca, peer.cert, peer.key).check()
+    if (tls := settings.api.tls) is not None:
+        load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), "api.tls", tls.cert, tls.key)
+    _, missing = load_trusted_keys(settings.vendor_keys)
+    lacking = [f"vendor key {path} does not exist yet" for path in missing]
+    for line in (*warnings(settings), *open_secrets(settings), *lacking):
+        say(line)
+    click.echo(printable(f"{config}: the configuration and its files can be used"))
 
 
 async def serve(config: Path, settings: Settings, sibling: Sibling | None = None) -> bool:

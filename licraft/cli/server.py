@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from licraft.cli.common.consent import ask_at_terminal, yes_option
 from licraft.cli.common.failures import DENIED
 from licraft.cli.common.next_steps import Step, path, print_steps, program, start_servers
 from licraft.cli.common.options import PoolOptions, pool_options, read_token
@@ -127,8 +128,9 @@ def certificate(name: str, directory: Path) -> None:
     type=click.Path(path_type=Path, file_okay=False, exists=True),
     help="The folder that `licraft init` wrote: the server's files go to `removed` in it.",
 )
+@yes_option
 @pool_options
-def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None) -> None:
+def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None, yes: bool) -> None:
     """Have the server NAME leave the running pool (administrator).
 
     From now on it grants nothing, and its clients turn to the other servers. Its seats
@@ -140,6 +142,8 @@ def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None) -> 
     """
     if directory and pool.token is None and (directory / "admin.token").exists():
         pool.token = read_token(directory / "admin.token")
+    if not yes:
+        ask_at_terminal(f"Remove {name} for good? No server can have this name again.")
     with pool.client() as client:
         answer = client.remove_server(name)
         if directory and (moved := put_aside(directory, name)):

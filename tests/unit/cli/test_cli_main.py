@@ -55,7 +55,8 @@ def test_exec_loads_no_server():
     assert "licraft.client" in loaded
     rooms = {name.split(".")[1] for name in loaded if name.startswith("licraft.")}
     known = {"boottime", "cli", "client", "clock", "errors", "introduction", "machine"}
-    assert rooms == {*known, "monitoring", "offline", "proof_texts", "values", "wire"}
+    bodies = {"monitoring", "offline", "pool_bodies", "proof_texts", "wire"}
+    assert rooms == {*known, *bodies, "texts", "values"}
     assert "licraft.offline.saved_seats" not in loaded, "this machine has no offline seat"
     assert not loaded & {"pysyncobj", "uvicorn", "cryptography", "pydantic", "yaml"}
 
