@@ -79,7 +79,7 @@ async def test_a_server_that_joins_leaves_or_drains_is_one_line_of_trouble():
             about = [line.partition(":")[0] for line in lines]
             assert sorted(about) == [
                 "server delta is joining the pool",
-                "server gamma is being drained" if name == "gamma" else "server gamma is draining",
+                "server gamma is being drained",
             ]
 
 
