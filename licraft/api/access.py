@@ -144,7 +144,7 @@ class AccessControl:
         return _refused(403, "this call changes the pool: it needs the admin token")
 
     def requester(self, authorization: bytes | None, user: bytes, address: str) -> Requester:
-        """Who makes a call: the token's role and fingerprint, and the name that the client gives.
+        """The caller: the token's role and fingerprint, and the name that the client gives.
 
         Only the token is proof. `user` is the header `Licraft-User`, percent-encoded UTF-8.
         """
@@ -160,7 +160,7 @@ class AccessControl:
         return Requester(f"{who} ({name})" if name else who, address)
 
     def me(self, authorization: bytes | None) -> Me | Problem:
-        """Who a caller is by its token, and what it may see; a problem if that is not valid."""
+        """A caller's role and permitted views, by its token; a problem if that is not valid."""
         admitted = self._admitted
         if authorization is None and not self._open:
             names = admitted.public and admitted.public_names

@@ -52,7 +52,7 @@ class Call:
     answers: Mapping[int, Any]
     """The type of the body by status, None for no body; first the usual answer."""
     problems: Mapping[int, tuple[Code, ...]]
-    """The codes by status, without those that `openapi` adds to every call."""
+    """The codes by status, without the codes that `openapi` adds to every call."""
     request: Any = None
     """The type of the JSON body, `str` for a text, None for no body."""
     parameters: tuple[Parameter, ...] = ()

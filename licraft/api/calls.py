@@ -1,4 +1,4 @@
-"""The table of all calls of the HTTP API: how each is asked, by whom, and what it can answer.
+"""The table of all calls of the HTTP API: the request, the callers and the answers of each.
 
 To add a call, add it here, and give `LicenseServer` the method that answers it.
 """

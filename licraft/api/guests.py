@@ -1,4 +1,4 @@
-"""The calls of guests, who have no token, with the part of each answer that they may see.
+"""The calls of guests (callers without a token), with the part of each answer that they may see.
 
 A guest never gets the call that others get, but one from here: a new call is closed to guests until
 it stands in these lists. Answers without names are made anew from the fields that name nobody.

@@ -1,7 +1,7 @@
 """Writes the figures of a server for Prometheus.
 
-Each server tells its own part, so that a sum over all servers is right. What belongs to the whole
-pool, `licraft_pool_...`, only the leader tells. Holders are no labels: each would be a series.
+Each server tells its own part, so that a sum over all servers is right. Only the leader tells the
+figures of the whole pool, `licraft_pool_...`. Holders are no labels: each would be a series.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _BY_RULES = (
     (("limit",), Code.LIMIT_REACHED),
     (("reserve",), Code.LIMIT_REACHED),
 )
-"""Those that follow from rules with these verbs."""
+"""The reasons that follow from rules with these verbs."""
 
 _process = ProcessCollector(registry=None)
 

@@ -352,7 +352,7 @@ def _always_there(kind: type[msgspec.Struct]) -> set[str]:
 
 
 def _tag(call: Call) -> str:
-    """Who needs a call: programs that hold seats, administrators, or all who look at the pool."""
+    """The users of a call: programs that hold seats, administrators, or viewers of the pool."""
     if call in CLIENT_CALLS:
         return "client"
     return "admin" if call.access is Access.ADMIN else "look"
@@ -365,7 +365,7 @@ def _security(access: Access) -> list[dict[str, list[str]]]:
 
 
 def _problems(call: Call) -> dict[int, tuple[Code, ...]]:
-    """The codes by status: those of the call, and those that every such call can answer."""
+    """The codes by status: the call's own, and the codes common to all such calls."""
     common: dict[int, tuple[Code, ...]] = {
         400: (Code.INVALID_REQUEST,),
         500: (Code.INTERNAL,),

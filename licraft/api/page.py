@@ -20,9 +20,9 @@ from licraft.api.replies import Header, Reply
 _FOLDER = Path(__file__).parent.parent / "web"
 _PAGE = "index.html"
 _DIGEST = b"{digest}"
-"""What stands in the page for the digest of its files."""
+"""The placeholder in the page for the digest of its files."""
 _MODULES = b"{modules}"
-"""What stands there for the modules, which are all loaded at once: they import each other."""
+"""The placeholder for the modules, which are all loaded at once: they import each other."""
 _LATER = ("vendor/uplot", "use.js", "use-")
 """These are loaded when a plot, or the view "Use", is looked at."""
 
@@ -116,7 +116,7 @@ class Page:
             "base-uri": "'none'",
             "form-action": "'none'",
             "frame-ancestors": "'none'",
-            # No text can become markup, whatever a script does by mistake.
+            # No text can become markup, even if a script makes a mistake.
             "require-trusted-types-for": "'script'",
             "trusted-types": "'none'",
         }

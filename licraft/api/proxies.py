@@ -1,7 +1,8 @@
 """Finds the address of a client behind proxies, for the audit.
 
-A proxy appends the address that it was called from to the header `X-Forwarded-For`. Only what
-trusted proxies have appended is proof: all to the left of it may be the client's invention.
+A proxy appends the address that it was called from to the header `X-Forwarded-For`. Only the
+addresses that trusted proxies have appended are proof: all to the left of them may be the client's
+invention.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _WITH_PORT = re.compile(r"\[(.*)\](?::\d+)?|([^:]*):\d+")
 def client_address(
     peer: str, headers: Iterable[tuple[bytes, bytes]], trusted: Sequence[Network]
 ) -> str:
-    """The address of the client, where `peer` is that of whoever has connected."""
+    """The address of the client, where `peer` is the address of the connection's other end."""
     address = _read(peer)
     if address is None:
         return peer

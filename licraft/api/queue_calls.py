@@ -1,4 +1,4 @@
-"""The calls about those who wait for seats; `calls` has all others."""
+"""The calls about requests that wait for seats; `calls` has all others."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ class Reply(msgspec.Struct, frozen=True, gc=False):
     media: bytes = JSON
     extra: tuple[Header, ...] = ()
     more: AsyncIterator[bytes] | None = None
-    """What follows the body, for as long as the client stays."""
+    """The chunks that follow the body, for as long as the client stays."""
 
     def headers(self) -> list[Header]:
         """The header fields, with lower-case names, in the order in which they are sent."""
@@ -57,4 +57,4 @@ TITLES: dict[str, str] = {
     Code.OUTCOME_UNKNOWN: "The outcome is not known",
     Code.INTERNAL: "The server failed",
 }
-"""What each code of a problem means, in a few words."""
+"""The meaning of each code of a problem, in a few words."""

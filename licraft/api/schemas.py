@@ -25,7 +25,7 @@ _WORDS: dict[str, tuple[str, ...]] = {
 """The words of a field that will have no other ones."""
 
 FIELDS = {
-    # Who and where
+    # Names and addresses
     "id": "The name of this checkout, license code, event or borrow",
     "name": "The server's name",
     "server": "The name of the server that this is about",
@@ -222,7 +222,7 @@ FIELDS = {
     "begin": "Since when the server knows",
     "step_s": "The seconds from one step to the next",
 }
-"""What the fields of all types mean, by name."""
+"""The descriptions of the fields of all types, by name."""
 
 _OWN = {
     **report_calls.FIELDS,
@@ -295,7 +295,7 @@ _TYPES = {
     "Proof": "Proves that the answering server belongs to the pool with this key. Only answers to a"
     " request with a `nonce` have one.",
 }
-"""What types mean whose own description is for readers of the code."""
+"""The descriptions of types whose own docstring is for readers of the code."""
 
 
 def readable(schemas: dict[str, Any], answers: Mapping[str, set[str]]) -> dict[str, Any]:

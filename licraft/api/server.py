@@ -144,7 +144,7 @@ class ApiServer:
     async def _accept(self) -> None:
         """Accept connections at all sockets with the present TLS context.
 
-        The sockets stay open, and keep whoever connects meanwhile.
+        The sockets stay open, and queue the connections that arrive meanwhile.
         """
         before, self._servers = self._servers, []
         for server in before:

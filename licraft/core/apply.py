@@ -20,7 +20,7 @@ from licraft.core.table import AllocationTable
 
 
 def apply(state: PoolState, index: int, entry: Entry) -> Applied:
-    """Apply the entry at one log index; returns its outcomes and what changed.
+    """Apply the entry at one log index; returns its outcomes and events.
 
     A numbered entry counts once, and only from the present start of a server that acts.
     """
@@ -34,7 +34,7 @@ def apply(state: PoolState, index: int, entry: Entry) -> Applied:
         # Proposed before the server went down. It may have granted the seats anew since.
         outcomes = (STALE,) * len(entry.commands)
     elif entry.serial == server.requests:
-        # Proposed again, because its server could not learn what had become of it.
+        # Proposed again, because its server could not learn its outcome.
         outcomes = server.results
     elif entry.serial < server.requests:
         outcomes = (NO_EFFECT,) * len(entry.commands)

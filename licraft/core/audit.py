@@ -17,7 +17,7 @@ KEPT = 256
 """How many records are kept in the replicated state, for servers that were away."""
 
 FIRST = "0" * 64
-"""What the first record names as the SHA-256 of the one before it."""
+"""The value that the first record gives as the SHA-256 of the one before it."""
 
 _NUMBERS = ("number", "index")
 
@@ -68,7 +68,7 @@ class AuditTail:
         return self.recent[-missing:] if missing else ()
 
     def fault(self) -> str | None:
-        """What contradicts itself here, or None."""
+        """A contradiction between the count, the hash and the recent records, or None."""
         last = self.recent[-1] if self.recent else None
         numbers = [record.number for record in self.recent]
         begin = self.count - len(numbers) + 1
@@ -109,7 +109,7 @@ def read_line(text: str) -> AuditRecord | Gap:
 
 
 def chain_faults(records: Iterable[AuditRecord], begin: int = 1) -> Iterator[str]:
-    """Compare the records of a file with their order; yields what is missing, moved or altered.
+    """Check the order of a file's records; yields a line for missing, moved or altered ones.
 
     `begin` is the number that the first record should have.
     """

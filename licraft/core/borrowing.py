@@ -1,6 +1,6 @@
 """When a server borrows, how many seats it wants, and which server the leader asks next.
 
-Servers decide by this what they propose. The rules in `rules/borrows.py` apply that.
+Servers decide by this which commands they propose. The rules in `rules/borrows.py` apply that.
 """
 
 from __future__ import annotations
@@ -57,10 +57,10 @@ def next_giver(
 ) -> tuple[str, Level] | None:
     """The server that gives next to a borrow that still lacks seats, and at which level.
 
-    First all servers give what they can spare: the leader, then the others, those that reported
-    most `spare` seats first. Then, only for requests that wait, they give all that is unused. None
-    says that no server has more to give. `passed` has the servers and levels that the leader does
-    not wait for any longer.
+    First all servers give the seats that they can spare: the leader, then the others, in the order
+    of their reported `spare` seats, the most first. Then, only for requests that wait, they give
+    all that is unused. None says that no server has more to give. `passed` has the servers and
+    levels that the leader does not wait for any longer.
     """
     if borrow.server == leader and borrow.reason is Reason.FAILOVER and not borrow.leader_gave:
         # It gives itself nothing. That opens the free pool and the servers that are down to it.

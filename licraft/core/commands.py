@@ -431,7 +431,7 @@ class SetBorrowing(Command):
     defaults: tuple[str, ...] = ()
 
 
-# What administrators ask for
+# Commands of administrators
 
 
 @dataclass(frozen=True, slots=True)

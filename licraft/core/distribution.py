@@ -12,7 +12,7 @@ _MAX_DIGITS = 20
 
 
 def parse_distribution(text: str) -> tuple[tuple[str, int], ...]:
-    """Read seats by server from a text; raises ValueError, which says what is wrong."""
+    """Read seats by server from a text; raises ValueError, which names the fault."""
     pairs: dict[str, int] = {}
     if text.count("^") >= MAX_NAMED:
         raise ValueError(f"{text.count('^') + 1} servers are named; at most {MAX_NAMED} can be")
@@ -40,7 +40,7 @@ def format_distribution(pairs: Iterable[tuple[str, int]]) -> str:
 
 
 def even_split(seats: int, servers: Sequence[str]) -> dict[str, int]:
-    """Split seats evenly; the first servers get one more each of what does not divide."""
+    """Split seats evenly; the first servers get one seat each of the remainder."""
     if not servers:
         return {}
     share, rest = divmod(seats, len(servers))

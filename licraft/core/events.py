@@ -1,6 +1,6 @@
-"""What changed when an entry was applied, for servers to follow.
+"""The changes that an applied entry has made, for servers to follow.
 
-Where a command says itself what changed, it is its own event.
+Where a command itself describes the change, it is its own event.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class MembersChanged:
 class ServerCameUp:
     """A server may act as `incarnation`; `previous` is the number of its start before.
 
-    If it was `reclaimed`, no client relies on what it had granted. Otherwise clients do, except
+    If it was `reclaimed`, no client relies on its earlier grants. Otherwise clients do, except
     for the checkouts that others have `adopted` since it went down.
     """
 
@@ -153,7 +153,7 @@ Event = (
 
 @dataclass(frozen=True, slots=True)
 class Applied:
-    """What applying one entry gave: an outcome for each command, and the events."""
+    """The result of one applied entry: an outcome for each command, and the events."""
 
     index: int
     server: str

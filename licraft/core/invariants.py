@@ -1,4 +1,4 @@
-"""What holds of the replicated state after every entry; a server that finds a fault must stop."""
+"""The replicated state's invariants after every entry; a server that finds a fault must stop."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def _status(server: ServerState) -> Iterator[str]:
 
 
 def _allocations(state: PoolState, seats: FeatureSeats) -> Iterator[str]:
-    """Seats are allocated to servers of the pool, and borrowed by those that may grant them."""
+    """Seats are allocated to servers of the pool, and borrowed by servers that may grant them."""
     for holder, count in seats.allocations.items():
         server = state.servers.get(holder)
         if server is None:
@@ -70,7 +70,7 @@ def _kept(state: PoolState) -> Iterator[str]:
 
 
 def _moves(state: PoolState, server: ServerState) -> Iterator[str]:
-    """Faults in what the state remembers of checkouts that moved between servers.
+    """Faults in the state's memory of checkouts that moved between servers.
 
     Each move of a checkout has a greater log index than the one before it. So the way of a
     checkout has no circle, and ends at the only server that may have it on record.

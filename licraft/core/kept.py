@@ -64,7 +64,7 @@ class Kept:
     group: str = ""
     """The people whom a rule of the policy counts together."""
     lent: dict[str, Lent] = field(default_factory=dict)
-    """What the steps of a booking's job have, by the ids of their checkouts."""
+    """The seats that the steps of a booking's job have, by the ids of their checkouts."""
     written_off: int = 0
     """The seats that may be used beyond the license, since they were written off."""
     since_s: int = 0

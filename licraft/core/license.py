@@ -91,7 +91,7 @@ class LicenseCode:
         return {name: value for name, value in self.options if name not in ours}
 
     def status(self, pool: str, today: date, pool_key: str | None = None) -> CodeStatus:
-        """The code's status on a day in a pool, whatever other codes there are.
+        """The code's status on a day in a pool, without regard to other codes.
 
         Without `pool_key` a code that is bound to a pool's key is taken for one of this pool.
         """
@@ -173,7 +173,7 @@ def unpacked(license: LicenseFile) -> LicenseFile:
 
 @dataclass(slots=True)
 class Entitlement:
-    """What the codes of one feature grant together on one day.
+    """The seats that the codes of one feature grant together on one day.
 
     `shares` are the distributions of the codes, added up. An empty name has the seats of codes
     without one. `distribution` is the same with those seats split evenly over today's servers. Both
@@ -214,8 +214,8 @@ def code_statuses(
 ) -> list[CodeStatus]:
     """The status of each code of a file; a valid code is superseded where another takes its place.
 
-    A code takes the place of those that it names. One that names none, not even nobody, is of the
-    first release: it takes that of all others of that kind for an older version.
+    A code takes the place of the codes that it names. One that names none, not even nobody, is of
+    the first release: it takes that of all others of that kind for an older version.
 
     By `state_version`, that of the pool's state, all its servers decide alike.
     """
@@ -282,7 +282,7 @@ def entitlements(
     pool_key: str | None = None,
     state_version: int = KNOWN,
 ) -> dict[str, Entitlement]:
-    """What a license file grants of each of its features, also of those without a valid code.
+    """The entitlement of each feature in a license file, also of one without a valid code.
 
     Seats of codes without a distribution are split over `servers`. `state_version` is as for
     `code_statuses`.

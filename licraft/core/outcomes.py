@@ -36,7 +36,7 @@ class Code(StrEnum):
 
 
 class Effect(StrEnum):
-    """What became of a committed command."""
+    """The effect of a committed command."""
 
     DONE = "done"
     NONE = "none"

@@ -10,7 +10,7 @@ from licraft.core.distribution import MAX_SEATS
 
 @dataclass(frozen=True, slots=True)
 class PolicyFile:
-    """Who may use which features; number 0 if nobody has installed a policy."""
+    """The rules for the use of features; number 0 if nobody has installed a policy."""
 
     number: int = 0
     text: str = ""

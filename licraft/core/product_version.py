@@ -11,14 +11,14 @@ from functools import lru_cache
 from string import ascii_lowercase, ascii_uppercase
 
 _PREFIX = re.compile(r"^(?:version|ver|v|release|rel|r)[\s.]*(?=[0-9])")
-# What Unicode calls a letter, and its small form, differs between releases of Python. Servers that
+# Unicode's set of letters, and their small forms, differ between releases of Python. Servers that
 # run on two of them have to decide alike.
 _PART = re.compile(r"[0-9]+|(?:[a-z]|[^\x00-\x7f])+")
 _SMALL = str.maketrans(ascii_uppercase, ascii_lowercase)
 _BEFORE = ("dev", "alpha", "beta", "pre", "preview", "rc")
-"""What is published before the version itself, in this order."""
+"""The names of releases before the version itself, in this order."""
 _AFTER = frozenset(("sp", "update", "u", "patch", "p", "hotfix", "hf", "fix", "rev", "build", "cu"))
-"""What follows the version itself, with a number; one kind has no order with another."""
+"""The names of releases after the version, with a number; one kind has no order with another."""
 
 Part = tuple[int, str, int]
 """A part of a version: -1 before the version itself, 0 its end, 1 and 2 after it; kind; number."""

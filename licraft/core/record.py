@@ -1,7 +1,7 @@
 """The record of one server: the checkouts that it has granted, and when they expire.
 
-Each server has its own; it is not replicated. It says what is in use, not whether more may be
-granted. Times are seconds on the server's own clock.
+Each server has its own; it is not replicated. It says which seats are in use, not whether more may
+be granted. Times are seconds on the server's own clock.
 
 A server may have a million of them, and answers others at any moment: no step takes long. So the
 record consists of many small parts. A large dict would stand still while it grows.

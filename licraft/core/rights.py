@@ -41,7 +41,7 @@ class Right:
 
 @dataclass(slots=True)
 class Rights:
-    """All rights. Those that a policy asks for are under the one with the number `policy`."""
+    """All rights. The rights that a policy asks for are under the policy numbered `policy`."""
 
     policy: int = 0
     """0 if the policy counts nothing."""
@@ -145,7 +145,7 @@ class Rights:
 
         `limits` has the most that some counts may be. `reserved` has the seats that each group
         keeps for itself, the last one for all others with none: a group that has more than its own
-        takes them from what is left of the seats `in_service`. Where others have too many of these
+        takes them from the rest of the seats `in_service`. Where others have too many of these
         already, each group still gets its own.
 
         By `state_version`, that of the pool's state, all its servers decide alike.
@@ -208,7 +208,7 @@ class Rights:
     def idle(
         self, in_service: int, unused: int, reserved: Iterable[tuple[str, int]]
     ) -> dict[str, int]:
-        """The seats that each group keeps for itself and does not use, of those that are `unused`.
+        """How many of the `unused` seats each group keeps for itself and does not use.
 
         `reserved` is as for `lacks`.
         """

@@ -1,6 +1,6 @@
-"""The commands of a site's own rules: its policy, what people have, and seats that the pool keeps.
+"""The commands of a site's own rules: its policy, people's rights, and seats that the pool keeps.
 
-What `core.commands` says of commands holds for these too.
+The rules for commands in `core.commands` hold for these too.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from licraft.core.versions import since
 
 @dataclass(frozen=True, slots=True)
 class InstallPolicy(Command):
-    """Install the rules that say who may use which features.
+    """Install the policy: the rules for the use of features.
 
     With `counts`, it has limits or reservations, for which seats are counted (see `core.rights`).
     """
@@ -146,8 +146,8 @@ class EndRights(Command):
 class KeepSeats(Command):
     """Move a checkout with its seats from `server` to the pool itself, for offline use.
 
-    `until_s` is on the pool clock, `about` says what for. If there is a `most`, so many seats of
-    the feature may be kept for a `group` of people at a time.
+    `until_s` is on the pool clock, `about` names the machine. If there is a `most`, so many seats
+    of the feature may be kept for a `group` of people at a time.
     """
 
     SINCE: ClassVar[int] = 2
@@ -242,7 +242,7 @@ class ChangeBooking(Command):
 
 @dataclass(frozen=True, slots=True)
 class EndBooking(Command):
-    """Free the seats that a job has booked; steps keep those that they have."""
+    """Free the seats that a job has booked; steps keep the seats that they have."""
 
     SINCE: ClassVar[int] = 2
 

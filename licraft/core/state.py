@@ -40,7 +40,7 @@ class ServerStatus(StrEnum):
 
 @dataclass(slots=True)
 class ServerState:
-    """What the pool knows of one of its servers."""
+    """The replicated state of one server of the pool."""
 
     name: str
     api: str
@@ -151,7 +151,7 @@ class PoolState:
     kept: dict[str, Kept] = field(default_factory=dict, metadata=since(2))
     """The seats that no server has, by the id of the checkout that they were."""
     bookings: dict[str, Booking] = field(default_factory=dict, metadata=since(2))
-    """By job. What is held of them is in `kept`, by `core.kept.booked_id`."""
+    """By job. Their held seats are in `kept`, by `core.kept.booked_id`."""
     waiting: Waiting = field(default_factory=Waiting, metadata=since(2))
     restored: tuple[int, int] = field(default=(0, 0), metadata=since(3))
     """The time of the saved state from which the pool goes on, and that of its restoration."""

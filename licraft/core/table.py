@@ -36,7 +36,7 @@ class PendingBorrow:
     hold: bool
     """Whether requests go on waiting when no server has more to give."""
     leader_gave: bool = False
-    """Whether the leader has given what it can; only then a fail-over gets free seats."""
+    """Whether the leader has given all that it can; only then a fail-over gets free seats."""
     exhausted: bool = False
     """Whether no server had more to give, so that it waits for seats that come free."""
     asked: dict[str, Level] = field(default_factory=dict)
@@ -90,7 +90,10 @@ class FeatureSeats:
     overdraft: int = field(default=0, metadata=since(2))
     """The seats that may be in service above the licensed ones."""
     versions: Versions = field(default=(), metadata=since(2))
-    """The seats up to each version, the oldest first. Whom the oldest serves is not counted."""
+    """The seats up to each version, the oldest first.
+
+    Programs that the oldest version serves are not counted.
+    """
     uncounted: str | None = field(default=None, metadata=since(2))
     """The version that programs may need which are not counted yet, though the oldest is older."""
 
@@ -121,7 +124,7 @@ class FeatureSeats:
         return min(self.overdraft, max(0, in_use + self.commuters - self.entitled))
 
     def fault(self) -> str | None:
-        """What contradicts itself in these numbers, or None."""
+        """A contradiction in these numbers, or None."""
         parts = [self.free, self.commuters, *self.allocations.values()]
         if any(part < 0 for part in parts):
             return f"{self.feature}: a negative part in {parts}"
@@ -143,7 +146,7 @@ class FeatureSeats:
     # Seats move. An empty name is the free pool.
 
     def move(self, source: str, to: str, count: int) -> None:
-        """Move seats; those that are retiring at their server do not reach the free pool."""
+        """Move seats; seats that are retiring at their server do not reach the free pool."""
         if count < 0 or count > self._held_by(source):
             raise ValueError(
                 f"{self.feature}: cannot move {count} from {source or 'the free pool'}"
@@ -182,7 +185,7 @@ class FeatureSeats:
     def empty(self, server: str, available: Iterable[str]) -> bool:
         """Take all seats from a server; returns whether there were any.
 
-        They go to the free pool; those that are to retire leave service.
+        They go to the free pool; seats that are to retire leave service.
         """
         count = self.allocations.get(server, 0)
         self.move(server, "", count)
@@ -229,7 +232,7 @@ class FeatureSeats:
         return count
 
     def restore(self, count: int, to: str) -> None:
-        """Put retired seats into service again, first those that have not left it yet."""
+        """Put retired seats into service again, first the seats that have not left it yet."""
         self.retired = self.allowed - self.goal - count
         lacking = max(0, self.goal - self.deployed)
         self.deployed += lacking
@@ -260,7 +263,7 @@ class FeatureSeats:
     # Seats go where the target has them.
 
     def set_target(self, target: dict[str, int] | None) -> None:
-        """Set the distribution; what servers have above it they have to give up."""
+        """Set the distribution; servers have to give up their seats above it."""
         self.target = target
         self.changing = target is not None
         self.above_target = {}
@@ -270,7 +273,7 @@ class FeatureSeats:
     def settle(self, servers: Iterable[str], available: Sequence[str]) -> bool:
         """Move seats that no client holds to where they should be; returns whether any moved.
 
-        `available` servers give up what they owe. Then, while the distribution changes,
+        `available` servers give up the seats that they owe. Then, while the distribution changes,
         `servers` below their target are filled up from the free pool.
         """
         moved = self.retire(available)
@@ -292,7 +295,7 @@ class FeatureSeats:
         return self.above_target.get(server, 0) + self.retiring.get(server, 0)
 
     def due(self, server: str) -> int:
-        """The most seats that a server has to give up now: what it owes, or all above the goal."""
+        """The most seats that a server must give up now: its owed seats, or all above the goal."""
         return max(self.over, self.owed(server))
 
     # Limits of borrowing. Those of a server come before those of all servers.
@@ -383,7 +386,7 @@ class AllocationTable:
         """Do as the license says today; returns the features whose numbers changed.
 
         New seats go to `servers`. Seats above the license leave the free pool and `available`
-        servers at once, and the others as they come free. What an administrator has decided stays:
+        servers at once, and the others as they come free. An administrator's decisions stay:
         only a `new_file` may name another distribution. `overdraft` is the most that the site
         allows of a feature.
         """
@@ -405,7 +408,7 @@ class AllocationTable:
 
 
 def _describe(seats: FeatureSeats, entitlement: Entitlement | None, new_file: bool) -> None:
-    """Copy what the license says of a feature; without an entitlement it grants no seat."""
+    """Copy a feature's entitlement into its seats; without one the license grants no seat."""
     if entitlement is None:
         seats.entitled = seats.overdraft = 0
         seats.status = CodeStatus.REMOVED

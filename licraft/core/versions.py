@@ -2,7 +2,8 @@
 
 The first addition of a command or a field after a release adds 1 to `KNOWN`; all until the next one
 are marked with that version. A change of meaning asks for `state.version`, as
-`core.license.code_statuses` does. `tests/released/README.rst` says what a release has to keep.
+`core.license.code_statuses` does. `tests/released/README.rst` lists the promises that a release has
+to keep.
 
 A release goes on reading and applying all that is older. A pool writes the newest version that all
 its servers know, and never an older one again. So until the last server is upgraded, nothing is

@@ -1,4 +1,4 @@
-"""What the pool remembers of those who wait for seats, whatever becomes of the servers they ask.
+"""The pool's memory of waiting clients, which outlasts the servers that they ask.
 
 The requests themselves are in memory, each at its server (see `server.seats.places`).
 """
@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class Waiting:
-    """When was which log index, and whom an administrator has put first."""
+    """The times of log indexes, and the clients that an administrator has put first."""
 
     moments: tuple[tuple[int, int], ...] = ()
     """Times by the pool clock with their log indexes: close together of late, and far before."""

@@ -112,7 +112,7 @@ class Draining:
             return
 
     def _successors(self) -> Iterator[str]:
-        """The servers that can take over leadership, if this one leads; first those that stay."""
+        """The servers that can take over if this one leads; first the ones that may grant."""
         state, status = self._grants.state, self._here.status()
         if status.leads:
             names = [n for n in state.priority if n in status.connected and state.servers[n].votes]

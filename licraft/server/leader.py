@@ -3,9 +3,9 @@
 The leader designates silent servers as down and reclaims their seats, finds seats for open borrows,
 completes joins and removals of servers, and hands leadership back to a server of higher priority.
 
-It decides from the replicated state, and commits only what is harmless when repeated: a new leader
-goes on where the old one stopped. Waits are counted on its own monotonic clock, and begin at the
-earliest when it began to lead.
+It decides from the replicated state, and commits only commands that are harmless when repeated: a
+new leader goes on where the old one stopped. Waits are counted on its own monotonic clock, and
+begin at the earliest when it began to lead.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class Leader:
         self._forget_due_s = self._kept_due_s = 0.0
         # The log index of the last change of `ttl`, and since when this server has led with it.
         self._ttl_changed = 0, 0.0
-        # What is being committed, and since when each server is asked to give to a borrow.
+        # The commits under way, and since when each server is asked to give to a borrow.
         self._busy: set[object] = set()
         self.any_borrow = derived(self._any_borrow, of=lambda: here.state.index)
         self._asked: dict[tuple[str, str, Level], float] = {}
@@ -144,7 +144,7 @@ class Leader:
         return min((due_s for due_s, _ in self._due_downs()), default=math.inf) - self._here.now()
 
     def close(self) -> None:
-        """Begin nothing more, and cancel what is under way."""
+        """Begin nothing more, and cancel a running transfer of leadership or change of members."""
         for task in (self._transferring, self._changing):
             if task is not None:
                 task.cancel()
@@ -188,14 +188,14 @@ class Leader:
     # -- servers that are lost, join or leave ----------------------------------------------
 
     def _look_for_lost_servers(self) -> None:
-        """Designate silent servers as down, and reclaim the seats of those that were down long."""
+        """Designate silent servers as down, and reclaim the seats of servers long down."""
         now = self._here.now()
         for due_s, command in self._due_downs():
             if now > due_s:
                 self._propose(command)
 
     def _due_downs(self) -> Iterator[tuple[float, ServerDown | Reclaim]]:
-        """What to commit about each server, and when, unless it renews its lease or comes back."""
+        """The command due for each server, and when, unless it renews its lease or comes back."""
         state = self._here.state
         for server in state.servers.values():
             if server.acts and server.name != self._here.name:
@@ -327,7 +327,7 @@ class Leader:
             return
         giver, level = found
         if giver == self._here.name:
-            # One level after the other: what the first gives is set aside until it is done.
+            # One level after the other: the first level's seats are set aside until it is done.
             if borrow.id not in self._busy:
                 self._busy.add(borrow.id)
                 future = self._lender.give(seats, borrow, level, leader=True)

@@ -1,7 +1,7 @@
 """One license server: puts its parts together, has them work, and answers the HTTP API.
 
 All that a server decides it decides in one thread, from memory. Only moves of seats between
-servers, and what administrators change, go through the committed log.
+servers, and administrators' changes, go through the committed log.
 """
 
 from __future__ import annotations
@@ -137,7 +137,7 @@ class LicenseServer:
         self.lease = lease = ServerLease(here, time)
         self._renewals = Renewals(here, lease, self._in_use)
 
-        # What happens, for those who watch.
+        # The events, for watchers.
         self.events = events = Events(name, clock)
         self._exchange = Exchange(here, events)
         self.denials = denials = Denials(events, clock, remedy)
@@ -404,7 +404,7 @@ class LicenseServer:
             self.pace.wake()
 
     def tick(self) -> None:
-        """Do what is due."""
+        """Have each part of the server do its due work."""
         status = self.engine.status()
         self.lease.tick()
         self._choose_heartbeat()

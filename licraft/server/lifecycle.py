@@ -93,7 +93,7 @@ class RunningServer:
 async def start_server(settings: Settings) -> RunningServer:
     """Start one license server; raises DataError, SettingsError, LicenseError, InvariantBroken.
 
-    Raises NotThereYet for what time can mend.
+    Raises NotThereYet if something that it needs is missing and may still come.
 
     It starts without the files of vendor keys and the license file, if they do not exist yet.
     """

@@ -1,4 +1,4 @@
-"""Tells in the stream of events what committed entries have changed.
+"""Puts the changes of committed entries into the stream of events.
 
 All servers apply the same entries, and one of them tells: for seats the server that they went to,
 for all else the one that proposed the change. Entries from before this start were told then.
@@ -31,7 +31,7 @@ _SHARES = ("set distribution", "add allocations", "set borrowing")
 
 
 class News:
-    """What one server tells of the replicated state."""
+    """The events that one server tells about changes of the replicated state."""
 
     def __init__(self, here: Here, lease: ServerLease, events: Events) -> None:
         self._here = here
@@ -55,13 +55,13 @@ class News:
         self._events.tell(EventKind.SERVER, f"{self._here.name} is up", other=self._here.name)
 
     def restored(self) -> None:
-        """Begin with the state of a snapshot: what led to it is no news."""
+        """Begin with the state of a snapshot: the changes that led to it are no news."""
         self._license()
         self._licensed_seats()
         self._audited = self._here.state.audit.count
 
     def applied(self, applied: Applied) -> None:
-        """Tell what a committed entry has changed."""
+        """Tell the changes of a committed entry."""
         proposed = (
             self._lease.up
             and applied.server == self._here.name
@@ -150,7 +150,7 @@ class News:
         )
 
     def _license(self) -> list[str]:
-        """Follow the license file; returns what is new about it."""
+        """Follow the license file; returns its changes, as lines of text."""
         state = self._here.state
         news = []
         if state.license.sequence != self._sequence:

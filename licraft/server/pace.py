@@ -1,8 +1,8 @@
-"""When a server looks again at what is due: soon while anything happens, seldom while nothing does.
+"""The pace of a server's ticks: often while anything happens, seldom while nothing does.
 
 While a server is at work its ticks are `tick_s` apart. Once nothing has happened for `AWAKE_S` they
-are up to `REST_S` apart, and never later than the next thing that is due. Whatever happens then
-has the next tick come at once.
+are up to `REST_S` apart, and never later than the next thing that is due. Any activity then has the
+next tick come at once.
 """
 
 from __future__ import annotations

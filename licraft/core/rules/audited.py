@@ -2,7 +2,7 @@
 
 The record is made from the replicated state before and after the change, so the person who asked
 for it has no say in how it is worded. Records are replicated state too: servers of two releases
-must write the same words, whatever the names in the code are.
+must write the same words, even if names in the code change.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Seats are booked for a job; its steps take them from there, and give them back to it.
 
-The pool itself keeps what no step has. So a step gets its seats at whichever server it asks, and
-the state knows each of them: a server that has lost its record learns of its steps from here.
+The pool itself keeps the booked seats that no step has. So a step gets its seats at whichever
+server it asks, and the state knows each of them: a server that has lost its record learns of its
+steps from here.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ from licraft.core.state import PoolState, ServerState
 
 @applies(PlanBooking)
 def plan_booking(state: PoolState, command: PlanBooking, events: list[Event]) -> Outcome:
-    """Note what a job is to have later; it has no seats yet."""
+    """Note the seats that a job is to have later; it has none yet."""
     if command.job in state.bookings or is_step(command.job):
         return NO_EFFECT
     if len(state.bookings) >= MAX_KEPT:
@@ -119,7 +120,7 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
 
 @applies(EndBooking)
 def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> Outcome:
-    """Free what a job has booked. Its steps keep the seats that they have, and their rights."""
+    """Free a job's booked seats. Its steps keep the seats that they have, and their rights."""
     booking = state.bookings.get(command.job)
     if booking is None or (command.why is End.EXPIRED and state.time_s < booking.until_s):
         return NO_EFFECT

@@ -18,7 +18,7 @@ from licraft.core.table import FeatureSeats, PendingBorrow
 
 @applies(Borrow)
 def borrow(state: PoolState, command: Borrow, events: list[Event]) -> Outcome:
-    """Take available seats for a request; what lacks stays pending, in place of an older borrow.
+    """Take available seats for a request; the rest stays pending, in place of an older borrow.
 
     A fail-over takes nothing yet: the leader's own seats come first.
     """
@@ -83,7 +83,7 @@ def _release_to_borrow(
     own = seats.pending.get(command.server)
     if own is not None and command.need > 0 and command.since:
         # The giver borrows too. Requests behind its borrow may have been served since, so the
-        # borrow takes the turn of those that still wait.
+        # borrow takes the turn of the requests that still wait.
         own.want += command.need - own.need
         own.need, own.since = command.need, command.since
     if command.leader and not pending.leader_gave:
@@ -121,7 +121,7 @@ def end_borrow(state: PoolState, command: EndBorrow, events: list[Event]) -> Out
     return DONE
 
 
-# What other rules do with seats and borrows
+# Steps with seats and borrows that other rules use
 
 
 def serve(state: PoolState, seats: FeatureSeats, events: list[Event]) -> None:

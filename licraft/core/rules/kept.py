@@ -1,8 +1,8 @@
 """Seats leave a server for the pool itself, for offline use, and come back.
 
-A checkout that is taken offline moves, as it would to another server, but to none. So whatever
-holds for moves holds for it: its server keeps it on record until this is committed, and learns of
-it after a crash.
+A checkout that is taken offline moves, as it would to another server, but to none. So the rules of
+moves hold for it: its server keeps it on record until this is committed, and learns of it after a
+crash.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def extend_kept(state: PoolState, command: ExtendKept, events: list[Event]) -> O
 def end_kept(state: PoolState, command: EndKept, events: list[Event]) -> Outcome:
     """Free seats that were offline: they go where seats lack.
 
-    What is written off stays in the list until its old end.
+    Seats that are written off stay in the list until their old end.
     """
     kept = state.kept.get(command.id)
     if kept is None or kept.purpose is not KeptFor.OFFLINE:
@@ -90,7 +90,7 @@ def end_kept(state: PoolState, command: EndKept, events: list[Event]) -> Outcome
     return Outcome(Effect.DONE, count)
 
 
-# What bookings do too
+# Steps that bookings use too
 
 
 def is_full(state: PoolState, server: ServerState, more: int) -> bool:
@@ -128,7 +128,7 @@ def take_back(
 ) -> None:
     """Move a checkout with its seats from a server to the pool itself.
 
-    Other seats retire at once in place of those that were to do so.
+    Other seats retire at once in place of moved seats that were to retire.
     """
     seats.keep(server.name, count)
     seats.retire(state.available())

@@ -1,4 +1,4 @@
-"""The license file is installed, and the seats follow what it grants from day to day.
+"""The license file is installed, and the seats follow its entitlements from day to day.
 
 The file with the greater sequence number wins, on whichever server it was installed. A server that
 installs one vendor's file puts the codes of the others in (`server.license.next_file`). Codes start
@@ -61,7 +61,7 @@ def _settle_conflicts(state: PoolState) -> None:
 
 
 def follow_license(state: PoolState, events: list[Event], *, new_file: bool = False) -> None:
-    """Bring the seats of all features to what the license grants today."""
+    """Bring the seats of all features to the number that the license grants today."""
     granted = entitlements(
         state.license,
         state.pool,

@@ -137,7 +137,7 @@ def drop_server(state: PoolState, command: DropServer, events: list[Event]) -> O
 
 @applies(Drain)
 def drain(state: PoolState, command: Drain, events: list[Event]) -> Outcome:
-    """Begin or end to drain a server. It gives away by itself what it has, as that comes free."""
+    """Begin or end to drain a server. It gives away its seats by itself, as they come free."""
     server = state.servers.get(command.server)
     if server is None:
         return refused(Code.NOT_FOUND)

@@ -126,7 +126,7 @@ def _move(
         return NO_EFFECT
     seats.move(issuer.name, server.name, command.count)
     if isinstance(command, Adopt) and state.version >= 2:
-        # The last report of a server that is down still counts what others adopt.
+        # The last report of a server that is down still counts the seats that others adopt.
         issuer.in_use[command.feature] = max(
             0, issuer.in_use.get(command.feature, 0) - command.count
         )

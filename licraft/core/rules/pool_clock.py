@@ -45,7 +45,7 @@ def advance(state: PoolState, events: list[Event]) -> None:
 
 @applies(SetClock)
 def set_back(state: PoolState, command: SetClock, events: list[Event]) -> Outcome:
-    """Take off the pool clock what it is ahead of a time, as far as jumps are remembered."""
+    """Set the pool clock back to a time, as far as jumps are remembered."""
     left = ahead_s = state.time_s - command.time_s
     jumps = []
     for jump_s, to_s in _recent(state):

@@ -15,9 +15,9 @@ from licraft.core.table import FeatureSeats
 def take_right(state: PoolState, command: TakeRight, events: list[Event]) -> Outcome:
     """Give a checkout a right, if limits, reservations and versions leave room for it.
 
-    Nobody knows that before the servers have noted what they had granted until then.
+    Nobody knows that before the servers have noted the checkouts that they had granted until then.
     """
-    # What it replaces leaves it room, and counts until it has ended.
+    # The right that it replaces leaves it room, and counts until it has ended.
     old = state.rights.held.get(command.instead_of)
     state.rights.end(command.instead_of)
     outcome = _take(state, command)

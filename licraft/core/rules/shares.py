@@ -1,7 +1,7 @@
 """An administrator shares the seats of a feature out, retires some, or limits borrowing.
 
-No holder loses a seat by that. A server notes what it has to give up, and gives it up as it comes
-free.
+No holder loses a seat by that. A server notes how many seats it has to give up, and gives them up
+as they come free.
 """
 
 from __future__ import annotations

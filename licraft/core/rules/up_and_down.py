@@ -1,6 +1,6 @@
 """A server comes up, holds a lease, is designated as down, and its seats are reclaimed.
 
-Each command names what it was based on: the start, the last renewal, the log index of the down.
+Each command names its basis: the start, the last renewal, the log index of the down.
 It has no effect if the server has come up or renewed its lease since. So no server loses its seats
 while it may grant them.
 """

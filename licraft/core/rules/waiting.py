@@ -1,4 +1,4 @@
-"""Notes what decides who is served first among those who wait (see `core.waiting`)."""
+"""Notes the facts that decide which waiting client is served first (see `core.waiting`)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def note_moment(state: PoolState) -> None:
 
 @applies(ServeFirst)
 def serve_first(state: PoolState, command: ServeFirst, events: list[Event]) -> Outcome:
-    """Put a client that waits first; what it asks for later has its usual place."""
+    """Put a client that waits first; its later requests have their usual place."""
     first = state.waiting.first
     first.pop(command.id, None)
     first[command.id] = state.index

@@ -147,7 +147,7 @@ class Changes:
         )
 
     async def install_policy(self, request: PolicyRequest) -> PolicyInstalled | Problem:
-        """Install the rules that say who may use which features."""
+        """Install the policy: the rules for the use of features."""
         try:
             policy = await self._rules.prepare(request.text)
         except TextError as fault:
@@ -279,7 +279,7 @@ class Changes:
         return self._answers.elsewhere(Code.NO_QUORUM, detail)
 
     async def drain(self, server: str, *, on: bool) -> ServerAnswer | Problem:
-        """Begin to drain a server, or end that; what it holds moves away later."""
+        """Begin to drain a server, or end that; its seats move away later."""
         outcome = await self.commit(Drain(server, on))
         if isinstance(outcome, Problem):
             return outcome
@@ -353,7 +353,7 @@ class Changes:
     async def remove_authorization(self, id: str) -> Problem | None:
         """Revoke a checkout, at any server that has it; None when that is done.
 
-        It is written into the audit first: what cannot be recorded is not done.
+        It is written into the audit first: a revocation that cannot be recorded is not carried out.
         """
         known = self._grants.record.get(id) or await self._reports.find(
             self._here.state.servers, id

@@ -30,7 +30,7 @@ from licraft.wire import AuthorizationList, CheckoutRequest, ClientInfo, Problem
 
 MAX_HOLDERS = 100
 _ANSWER_S = 0.4
-"""How long other servers may take to say what they would lend, as in a search for seats."""
+"""How long other servers may take to report their lendable seats, as in a search for seats."""
 _COMPARED = 300
 _SETTLE_S = 0.3
 _ELECTION_S = 1.5
@@ -136,11 +136,11 @@ class Checks:
         return check
 
     async def _settled(self, seats: FeatureSeats, count: int) -> dict[str, Unused]:
-        """What each other server has in use, and would lend, at a moment when no seat moves.
+        """Each other server's used and lendable seats, at a moment when no seat moves.
 
         Seats on their way would be missed at both ends, and requests for which seats are looked
-        for may soon be out of the way. Where seats move all the time, the last answers count. Who
-        needs borrowed seats waits for an election, as a checkout does.
+        for may soon be out of the way. Where seats move all the time, the last answers count. A
+        check that needs borrowed seats waits for an election, as a checkout does.
         """
         queue = self._grants.queue(seats.feature)
         loop = asyncio.get_running_loop()
@@ -161,7 +161,7 @@ class Checks:
             await asyncio.sleep(_LOOK_S)
 
     async def _others(self, feature: str) -> dict[str, Unused]:
-        """Ask the other servers; the last reports of those that do not say count instead."""
+        """Ask the other servers; for a server that does not answer, its last report counts."""
         names = [name for name in self._here.state.servers if name != self._here.name]
         connected = self._here.status().connected
         asked = [name for name in names if name in connected]
@@ -177,7 +177,7 @@ class Checks:
         }
 
     def _reported(self, feature: str, name: str) -> Unused:
-        """What a server would lend by its last report; one that is not connected lends nothing."""
+        """A server's lendable seats by its last report; none if it is not connected."""
         state = self._here.state
         in_use = self._grants.in_use(name).get(feature, 0)
         seats = state.table.features.get(feature)

@@ -1,7 +1,7 @@
 """Remembers how much of each feature was in use in the last hours, in the whole pool.
 
-Each server remembers what it has seen since it was started, and asks nobody. It keeps the last two
-hours by the minute, and a day in steps of ten minutes: 19 MB for 4,000 features.
+Each server remembers the use that it has seen since it was started, and asks nobody. It keeps the
+last two hours by the minute, and a day in steps of ten minutes: 19 MB for 4,000 features.
 """
 
 from __future__ import annotations

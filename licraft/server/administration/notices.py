@@ -144,7 +144,7 @@ class Notices:
         """Trouble that is there for a while and was not noted, and noted trouble that has gone."""
         notices = self._here.state.notices
         lines = {key_of(line): line for line in self._trouble()}
-        # A notice of advice lasts for its week, whatever becomes of the advice; then it is over.
+        # A notice of advice lasts for its week, even if the advice changes; then it is over.
         advice = {_ADVICE + topic_of(line): line for line in self._advice()}
         lines |= {key: line for key, line in advice.items() if key not in notices}
         lines |= {

@@ -1,4 +1,4 @@
-"""Tries a policy on those who have seats now, and installs nothing."""
+"""Tries a policy on the clients that hold seats now, and installs nothing."""
 
 from __future__ import annotations
 

@@ -119,7 +119,7 @@ class PoolQueue:
         return problem
 
     def announce(self, feature: str, request: QueuedRequest) -> None:
-        """Tell those who watch that somebody waits, and at which place."""
+        """Tell watchers that a request waits, and at which place."""
         task = asyncio.get_running_loop().create_task(self._announce(feature, request))
         self._announcing.add(task)
         task.add_done_callback(self._announcing.discard)

@@ -1,4 +1,4 @@
-"""Tells an administrator what is wrong, or soon will be, as this server sees it."""
+"""Lists the pool's present and coming faults for an administrator, as this server sees them."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ class Trouble:
         self._tokens = sorted(tokens)
 
     def lines(self) -> list[str]:
-        """All trouble of the pool, one line each; first what touches the most clients."""
+        """All trouble of the pool, one line each; first the faults that touch the most clients."""
         found = [
             *self._of_servers(),
             *self._of_configuration(),

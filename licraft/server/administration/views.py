@@ -99,7 +99,7 @@ class Views:
         return Readiness(lease.may_grant(), lease.state_name(), self._trouble.own_state())
 
     def pool(self) -> PoolView:
-        """The servers of the pool, its leader, and what is wrong with it."""
+        """The servers of the pool, its leader, and its trouble."""
         state, status = self._here.state, self._here.status()
         # A server that is cut off remembers a leader that may not lead any more.
         in_touch = status.leader == status.server or status.leader in status.connected
@@ -238,7 +238,7 @@ class Views:
         )
 
     def _versions(self, seats: FeatureSeats, in_use: int) -> list[VersionView]:
-        """The licensed versions, where there are several, and what is free for each."""
+        """The licensed versions, where there are several, and the free seats of each."""
         versions = seats.versions if seats.status is CodeStatus.VALID else ()
         found = []
         free = max(0, seats.deployed - seats.commuters - in_use)
@@ -250,7 +250,7 @@ class Views:
         return found
 
     def _warning(self, seats: FeatureSeats) -> str | None:
-        """What is wrong with a feature's license, or soon will be; None if nothing."""
+        """A present or coming fault of a feature's license; None if there is none."""
         if seats.status is not CodeStatus.VALID:
             return license_fault(seats)
         if seats.over:
@@ -259,7 +259,7 @@ class Views:
         return f"{soon.seats} seats expire at the end of {soon.day} (UTC)" if soon else None
 
     def _open_borrows(self, seats: FeatureSeats) -> list[OpenBorrow]:
-        """The borrows that lack seats, in the order in which they get those that come free."""
+        """The borrows that lack seats, in the order in which they get seats that come free."""
         if not seats.pending:
             return []
         leader = self._here.status().leader
@@ -385,7 +385,7 @@ def _allocation(seats: FeatureSeats, server: ServerState, in_use: int) -> Alloca
 
 
 def _asked_now(borrow: PendingBorrow, leader: str | None) -> str | None:
-    """Who is asked for seats now: the leader first, then the others; None once all were."""
+    """The servers asked for seats now: the leader, then the others; None once all were."""
     if borrow.exhausted:
         return None
     return "others" if borrow.leader_gave or borrow.server == leader else "leader"

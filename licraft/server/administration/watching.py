@@ -1,4 +1,4 @@
-"""Streams events to those who watch the pool: as server-sent events, with filters.
+"""Streams events to the pool's watchers: as server-sent events, with filters.
 
 A reader has nothing but a place in the stream. One that is too slow finds that events are missing,
 and is told how many; nobody waits for it.
@@ -31,7 +31,7 @@ Shown = Callable[[PoolEvent], PoolEvent | None]
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """What a watcher wants; an empty field stands for all."""
+    """The events that a watcher wants; an empty field stands for all."""
 
     kinds: frozenset[str]
     feature: str
@@ -98,7 +98,7 @@ class Watching:
         """The number of the event behind which a stream begins; 0 begins with the first.
 
         It is the event with the id `last`, and without that the one before the `latest` that are
-        wanted. For a place it is 0: `Cursor` knows what is left out.
+        wanted. For a place it is 0: `Cursor` knows which events to leave out.
         """
         newest_first = reversed(list(self._events.after(0)))
         if last:
@@ -111,7 +111,7 @@ class Watching:
         return b"id: %s\n" % cursor.place.encode() if at == self._events.count else b""
 
     def _missed(self, count: int) -> bytes:
-        """The event that stands for those that are no longer kept, before the oldest that is."""
+        """The event that stands for the dropped events, before the oldest one still kept."""
         oldest = next(self._events.after(0)).event
         text = f"{count} events came too fast for this reader"
         return msgspec.json.encode(
@@ -131,7 +131,7 @@ class Watching:
                 at = news[-1].number if news else at
                 told = [one for one in news if wanted.takes(one.event) and not cursor.has(one)]
                 for one in told:
-                    # Behind the event: who has that line has read the event, too.
+                    # Behind the event: a reader that has this line has read the event, too.
                     place = self._place(at, cursor) if one is told[-1] else b""
                     kind = one.event.kind.encode()
                     parts.append(b"event: %s\ndata: %s\n%s\n" % (kind, wanted.line(one), place))

@@ -1,4 +1,4 @@
-"""Refuses checkouts by the policy that the pool has installed: who may use which features."""
+"""Refuses checkouts by the pool's installed policy: the rules for the use of features."""
 
 from __future__ import annotations
 
@@ -172,7 +172,7 @@ class AccessRules:
         return policy.first(verb, feature, _person(feature, client), self._now())
 
     def place(self, feature: str, client: ClientInfo | None) -> int:
-        """The place in the queue of those who wait: a lower one is served first."""
+        """A client's place in the queue: a lower one is served first."""
         policy = self.policy
         if policy.verbs.isdisjoint(("priority", "reserve")):
             return USUAL_PLACE
@@ -184,7 +184,7 @@ class AccessRules:
         return rule is not None and count <= rule.seats
 
     def demand(self, feature: str, client: ClientInfo | None) -> Demand | None:
-        """What a checkout needs beside its seats, by limits and reservations; None if nothing."""
+        """The right that limits and reservations demand of a checkout; None if it needs none."""
         policy = self.policy
         if not policy.counts:
             return None

@@ -1,6 +1,6 @@
 """Makes the answers of this server: grants, refusals with their reasons, and the list of servers.
 
-What is granted or denied is decided elsewhere.
+Other modules decide whether a request is granted or denied.
 """
 
 from __future__ import annotations
@@ -127,7 +127,7 @@ class Answers:
         if code is Code.NO_SEATS:
             bound = _limit(seats, self._server, count) if in_use + count <= seats.deployed else ""
             if not bound and count <= seats.deployed:
-                # The others' last reports may be older than what the search for seats has found.
+                # The others' last reports may be older than the result of the search for seats.
                 in_use = max(in_use, seats.deployed - count + 1)
             asked = f"{count} asked for" if count > 1 else "none left"
             detail = f"{seats.feature}: {asked}, {in_use} of {seats.deployed} seats are in use"

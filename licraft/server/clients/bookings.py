@@ -105,7 +105,7 @@ class Bookings:
     async def _known(
         self, request: BookingRequest, client: ClientFields, from_s: int
     ) -> tuple[int, BookingView | Problem] | None:
-        """The answer for a job that has a booking: what it is, or that it is another one."""
+        """The answer for a job that has a booking: that booking, or a refusal if it differs."""
         job, booking = request.id, self._state.bookings.get(request.id)
         if booking is None:
             return None
@@ -266,7 +266,7 @@ class Bookings:
     # -- ending -----------------------------------------------------------------------------
 
     async def end_own(self, job: str, request: BookingEnd) -> Problem | None:
-        """Free what a job has booked, for its user; None when that is done, or was before."""
+        """Free a job's booked seats, for its user; None when that is done, or was before."""
         client = fields_of(request.client)
         booking = self._state.bookings.get(job)
         if booking is not None and not same_user(client[1], booking.client[1]):
@@ -276,7 +276,7 @@ class Bookings:
         return await self.end(job)
 
     async def end(self, job: str) -> Problem | None:
-        """Free what a job has booked; None when that is done, or was before."""
+        """Free a job's booked seats; None when that is done, or was before."""
         # The log may say more of it than this server knows yet.
         command = audited(EndBooking(job, End.RETURNED))
         outcome = await self._outcome(self._here.proposer.submit(command))

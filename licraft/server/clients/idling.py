@@ -1,6 +1,6 @@
 """Takes seats back that a program has not used for too long.
 
-Only the program knows that: it says so with its heartbeats. The policy says after what time
+Only the program knows that: it says so with its heartbeats. The policy sets the time
 (`idle`), and the vendor's license may name a least time (`min_idle`).
 """
 

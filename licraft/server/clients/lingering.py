@@ -1,8 +1,8 @@
 """Keeps seats for a while after a program gave them back: for the same user, on the same machine.
 
 So a batch that runs one command after the other does not lose its place between two of them. The
-policy says for whom and how long, or the vendor's license does (`linger`). The seats stay on this
-server's record, under another id; a program that asks another server does not find them.
+policy names the clients and the time, or the vendor's license does (`linger`). The seats stay on
+this server's record, under another id; a program that asks another server does not find them.
 """
 
 from __future__ import annotations

@@ -262,7 +262,7 @@ class OfflineSeats:
     # -- for how long, and how many ---------------------------------------------------------
 
     def _longest(self, feature: str, rule: Rule | None) -> tuple[float, str]:
-        """For how long seats may be taken, and who says so; 0 if they may not."""
+        """The longest time offline, and the source of that limit; 0 if seats may not be taken."""
         longest_s, whose = LONGEST_S, "licraft's usual limit"
         _, options = self._keeper.terms.get(feature, (None, {}))
         if OPTION in options:
@@ -340,7 +340,7 @@ class OfflineSeats:
         return OfflineSeat(id, kept.feature, kept.count, iso(kept.until_s), text)
 
     def _key(self, id: str) -> str:
-        """What only the pool and the holder of offline seats know."""
+        """The key that only the pool and the holder of offline seats know."""
         made = hmac.new(seed(self._state.secret), f"offline {id}".encode(), hashlib.sha256).digest()
         return b32encode(made[:10]).decode().lower()
 

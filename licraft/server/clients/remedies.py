@@ -1,4 +1,4 @@
-"""Says what would have helped a request that was denied."""
+"""Names the remedy for a request that was denied."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from licraft.wire import CheckoutRequest, Problem
 
 
 def remedy(request: CheckoutRequest, problem: Problem) -> str:
-    """What would have helped, for whoever reads about the denial; empty if nothing is known."""
+    """The change that would have helped, for readers of the denial; empty if none is known."""
     match problem.code:
         case Code.NO_SEATS:
             unused = max(0, (problem.deployed or 0) - (problem.in_use or 0))

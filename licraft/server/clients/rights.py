@@ -1,8 +1,8 @@
 """Asks the pool for the rights that checkouts need beside their seats (see `core.rights`).
 
-The count is replicated: a right is committed before its seats are granted, so no limit is exceeded
-whatever fails. Only checkouts that a limit or a reservation concerns take this way, and programs of
-a newer version than the oldest that is licensed.
+The count is replicated: a right is committed before its seats are granted, so no failure lets a
+limit be exceeded. Only checkouts that a limit or a reservation concerns take this way, and programs
+of a newer version than the oldest that is licensed.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class Rights:
         return self._here.state
 
     def demand(self, request: CheckoutRequest, *, taken: bool = False) -> Demand | None:
-        """What a checkout needs beside its seats; None if that is nothing, or `taken` already."""
+        """The right that a checkout needs beside its seats; None if none, or `taken` already."""
         demand = self._rules.demand(request.feature, request.client)
         seats = self._state.table.features.get(request.feature)
         version = request.version
@@ -272,9 +272,9 @@ class Rights:
             self._noting = self._here.proposer.submit(command)
 
     def _lacking(self, checkout: Checkout) -> _Noted | None:
-        """What is to be noted of a checkout; None if that is nothing."""
+        """The note that a checkout's right still lacks; None if it lacks none."""
         if booked_id(job_of(checkout.id), checkout.feature) in self._state.kept:
-            return None  # It is a step's, and what its job has booked is counted.
+            return None  # It is a step's, and its job's booking is counted.
         right = self._state.rights.held.get(checkout.id, _NONE)
         seats = self._state.table.features.get(checkout.feature)
         demand = None

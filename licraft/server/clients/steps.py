@@ -1,4 +1,4 @@
-"""Checkouts of a job's steps, which have their seats from what the job has booked.
+"""Checkouts of a job's steps, which have their seats from the job's booking.
 
 Each is committed, since the pool itself keeps those seats. When a step is over, its seats stay in
 use here until they are back in the booking: nobody else gets them in between. Steps are admitted

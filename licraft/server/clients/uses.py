@@ -1,4 +1,4 @@
-"""What may become of seats while they are held: others share them, they linger, they are idle.
+"""Special uses of seats while they are held: others share them, they linger, they are idle.
 
 Few features have such seats, and the others pay nothing for them: `Uses.is_plain` settles it for
 each when the license or the policy changes.

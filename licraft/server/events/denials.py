@@ -61,7 +61,7 @@ class Denials:
     def __init__(
         self, events: Events, clock: Clock, help: Callable[[CheckoutRequest, Problem], str]
     ) -> None:
-        """`help` says what would have helped a request."""
+        """`help` names the remedy for a denied request."""
         self._events = events
         self._clock = clock
         self._help = help

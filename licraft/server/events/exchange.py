@@ -1,6 +1,6 @@
-"""Tells the other servers what has happened here, and takes what they tell.
+"""Sends this server's events to the other servers, and receives theirs.
 
-So each server has the events of the whole pool, and who watches may ask any of them. At most
+So each server has the events of the whole pool, and a watcher may ask any of them. At most
 `PER_TELLING` events go out each `PAUSE_S`: a storm of checkouts arrives late, and costs little.
 """
 
@@ -19,7 +19,7 @@ from licraft.server.events.stream import Events
 from licraft.server.log.here import Here
 
 QUESTION = b"events:"
-"""What begins a message with events; the answer is empty."""
+"""The prefix of a message with events; the answer is empty."""
 
 PER_TELLING = 500
 PAUSE_S = 0.25
@@ -49,7 +49,7 @@ class Exchange:
         """The start of another server, and the number of its last event that has come here."""
 
     def tick(self, status: EngineStatus) -> None:
-        """Begin to tell the servers that are connected what is new."""
+        """Begin to send new events to the connected servers."""
         now = self._here.now()
         servers = self._here.state.servers
         for server in sorted(status.connected):

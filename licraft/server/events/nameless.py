@@ -29,7 +29,7 @@ class Nameless:
         self._day = ""
         self._key = b""
         self._denied: set[str] = set()
-        """Those who were denied seats on this day."""
+        """The askers that were denied seats on this day."""
 
     def without_names(self, event: PoolEvent) -> PoolEvent:
         """The same event without names."""

@@ -1,6 +1,6 @@
 """The latest events of the whole pool, as one server knows them.
 
-Checkouts come and go by the ten thousand a second, and nobody may have to wait for those who watch.
+Checkouts come and go by the ten thousand a second, and none may have to wait for a watcher.
 So a grant costs one step: `Grants` adds it to the untold ones, of which `Events.tick` makes events.
 While these are more than `BUSY`, a checkout that ends again at once leaves none. Those beyond
 `MOST_UNTOLD` are dropped: the stream says how many are missing. Readers only have a `Cursor` in it.
@@ -29,7 +29,7 @@ PER_TICK, IN_STORMS = 100, 10
 BUSY = 200
 """How many events of checkouts may be untold before those of short ones are left out.
 
-Their checkouts stay in memory until then, and new memory is slower than what was just used.
+Their checkouts stay in memory until then, and new memory is slower than recently used memory.
 """
 MOST_UNTOLD = 50_000
 _AT_MOST = 5_000
@@ -46,7 +46,7 @@ class Told(msgspec.Struct, frozen=True, gc=False):
 
 
 class _Noted(msgspec.Struct, gc=False):
-    """What has happened to a checkout, apart from a grant at once.
+    """An untold event of a checkout, other than a grant at once.
 
     Tens of thousands may be untold: the garbage collector does not look at them.
     """
@@ -58,7 +58,7 @@ class _Noted(msgspec.Struct, gc=False):
 
 
 class Events:
-    """The stream of one server: its own events, and those that the others have told it."""
+    """The stream of one server: its own events, and the events of the other servers."""
 
     def __init__(self, server: str, clock: Clock) -> None:
         self.server = server
@@ -69,7 +69,7 @@ class Events:
         self.untold: dict[str, Checkout | _Noted] = {}
         """Grants by the id of the checkout, and all else by the id with a mark, in their order.
 
-        `_before` has what came earlier: a large dict stands still while it grows.
+        `_before` has the earlier entries: a large dict stands still while it grows.
         """
         self._before: deque[dict[str, Checkout | _Noted]] = deque()
         self._lying_before = 0
@@ -90,7 +90,7 @@ class Events:
         """Whether the next tick has events to make."""
         return bool(self.untold or self._before)
 
-    # -- what happens here ------------------------------------------------------------------
+    # -- this server's events ---------------------------------------------------------------
 
     def waited(self, checkout: Checkout, waited_s: float) -> None:
         """Take note of a grant after a wait."""
@@ -130,7 +130,7 @@ class Events:
         return self._make(kind, now, text, *about, _seconds(seconds), place, times, licensed, asker)
 
     def tick(self) -> None:
-        """Make events of what has happened to checkouts."""
+        """Make events of the untold grants and other changes of checkouts."""
         count = IN_STORMS if self.brief else PER_TICK
         if len(self.untold) > _AT_MOST:
             self._before.append(self.untold.copy())

@@ -1,6 +1,6 @@
 """Keeps the events of the whole pool on this server's disk, for reports and for the next start.
 
-A thread writes them some moments after they have happened. Whoever grants seats never waits for
+A thread writes them some moments after they have happened. A grant never waits for
 that: if the disk is full or slow, events are missing in the log, and it says how many.
 """
 
@@ -77,7 +77,7 @@ class UsageLog:
 
     @property
     def trouble(self) -> list[str]:
-        """What is wrong with the log, in lines for administrators."""
+        """The faults of the log, in lines for administrators."""
         return [self._fault] if self._fault else []
 
     def tick(self) -> None:
@@ -102,7 +102,7 @@ class UsageLog:
             self._due_s = min(self._due_s, asyncio.get_running_loop().time() + SOON_S)
 
     async def close(self) -> None:
-        """Write what is left."""
+        """Write the remaining events."""
         if self._writing is not None:
             await asyncio.wait([self._writing])
         await self._write()

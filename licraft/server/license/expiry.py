@@ -66,7 +66,7 @@ class Expiry:
         return self._soon.get(feature)
 
     def trouble(self) -> list[str]:
-        """What has expired and what soon will, in lines for administrators, one for each day."""
+        """Past and coming expiries, in lines for administrators, one for each day."""
         return self._gone_lines(self._gone) + _soon_lines(self._soon.values())
 
     def any_ended(self) -> bool:

@@ -95,7 +95,7 @@ class LicenseKeeper:
         self._notes: dict[str, str] = {}
         self.refused: Refused | None = None
         self.terms: dict[str, Terms] = {}
-        """What the license says about a feature beside its seats; of versions, the oldest."""
+        """The licensed version and options by feature; of several versions, the oldest."""
         self._newer: dict[str, list[Terms]] = {}
 
     @property
@@ -105,7 +105,7 @@ class LicenseKeeper:
 
     @property
     def trouble(self) -> list[str]:
-        """What is wrong with this server's license files and keys, in lines for administrators."""
+        """The faults of this server's license files and keys, in lines for administrators."""
         return list(self._notes.values())
 
     @property

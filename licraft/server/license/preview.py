@@ -54,7 +54,7 @@ def preview(
 
 
 def in_use(state: PoolState) -> Counter[str]:
-    """The seats in use by feature, by the last reports, with those that are offline or booked."""
+    """The seats in use by feature, by the last reports, with offline and booked seats."""
     found = idle_seats(state.kept)
     for server in state.servers.values():
         found.update(server.in_use)

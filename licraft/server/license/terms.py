@@ -1,4 +1,4 @@
-"""Finds what the license codes say about a feature beside its seats, for programs to read."""
+"""Finds a feature's versions and options in the license codes, for programs to read."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ class PoolTime:
         self._written = self._doubt.size
         self._write_due_s = 0.0
         self._writing: asyncio.Task[None] | None = None
-        # The pool clock when it last was ahead of what this server counts, and the running clock.
+        # The pool clock when it last was ahead of this server's count, and the running clock.
         self._pool_s = 0
         self._at_s = 0.0
         # The wall clock less the running clock at the last look, and the license when it jumped.

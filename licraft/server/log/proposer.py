@@ -1,4 +1,4 @@
-"""Commits this server's commands: each once, whatever becomes of a single attempt.
+"""Commits this server's commands: each once, even if an attempt fails or its outcome is unknown.
 
 `Proposer.submit` is for commands that must not take effect twice. It gathers them into entries with
 serial numbers, and proposes one entry at a time until it is committed. The replicated state

@@ -42,7 +42,7 @@ class ReplicatedState:
         """The log index up to which entries were applied before the last snapshot."""
 
     def apply(self, index: int, command: bytes) -> Applied:
-        """Apply the committed entry at a log index; returns the outcomes and what changed."""
+        """Apply the committed entry at a log index; returns the outcomes and the events."""
         try:
             entry = decode_entry(command)
         except TooNew as fault:

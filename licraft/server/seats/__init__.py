@@ -1,4 +1,4 @@
-"""The seats of this server: who gets them, and where they come from.
+"""The seats of this server: which requests get them, and where they come from.
 
 Begin reading at `grants`, which decides whether a checkout is granted. `feature_queue` has the
 requests that wait. `borrower` gets seats from other servers, `lender` gives seats to them, and

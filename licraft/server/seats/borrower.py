@@ -54,7 +54,7 @@ class Borrower:
             self._borrow(queue, seats, reason)
 
     def note_report(self) -> None:
-        """Note what the last renewal of the lease has reported, if there was one; on each tick."""
+        """Note the use reported by the last renewal of the lease, if any; on each tick."""
         me = self._grants.state.servers.get(self._here.name)
         if me is not None and not (self._reports and self._reports[-1] is me.in_use):
             self._reports.append(me.in_use)
@@ -112,8 +112,8 @@ class Borrower:
     def _borrow(self, queue: FeatureQueue, seats: FeatureSeats, reason: Reason) -> None:
         """Commit a `Borrow`, if there are seats elsewhere and it is time for another one.
 
-        For those who go on waiting it is made even if there are none: so all servers know that they
-        wait, and serve nobody before them.
+        For requests that go on waiting it is made even if there are none: so all servers know that
+        they wait, and serve nobody before them.
         """
         now = self._here.now()
         allocation, room = seats.allocations.get(self._here.name, 0), seats.room(self._here.name)

@@ -162,7 +162,7 @@ class FeatureQueue:
         self.requests.insert(bisect_right(self.requests, _order(request), key=_order), request)
 
     def reset(self) -> None:
-        """Forget what an earlier start of this server had borrowed and set aside."""
+        """Forget the seats that an earlier start of this server had borrowed and set aside."""
         self.set_aside = self.received = 0
         self.borrow = None
         self.requests_after_s = self.threshold_after_s = 0.0

@@ -80,9 +80,9 @@ class Grants:
         self.incarnation = 0
         # The record knows all moves of checkouts up to this log index.
         self.moved_index = 0
-        # What the next report to the leader tells, by id; None for a checkout that ended. These are
-        # the latest changes; `_changed_before` has earlier ones, since a large dict stands still
-        # while it grows.
+        # The checkouts for the next report to the leader, by id; None for a checkout that ended.
+        # These are the latest changes; `_changed_before` has earlier ones, since a large dict
+        # stands still while it grows.
         self.changed: dict[str, Checkout | None] = {}
         self._changed_before: list[dict[str, Checkout | None]] = []
         # Releases the unused seats that are due elsewhere, if there are any (see `Lender`).
@@ -116,7 +116,7 @@ class Grants:
         return queue
 
     def follow(self, queue: FeatureQueue) -> None:
-        """Have a queue know what the replicated state says of its feature on this server."""
+        """Update a queue with its feature's seats on this server, from the replicated state."""
         state = self._replicated.state
         if queue.index == state.index:
             return
@@ -156,7 +156,7 @@ class Grants:
         return max(0, self.allocation(queue.feature) - in_use - queue.set_aside)
 
     def lendable(self, feature: str) -> Unused:
-        """What this server would lend of a feature to one that asks for seats now."""
+        """The seats of a feature that this server would lend to one that asks for seats now."""
         seats = self.state.table.features.get(feature)
         if seats is None:
             return Unused(0, 0, 0)
@@ -368,7 +368,7 @@ class Grants:
         self.changed[id] = checkout
 
     def take_changes(self) -> list[dict[str, Checkout | None]]:
-        """What has changed since this was last called, the oldest first."""
+        """The changes of the record since this was last called, the oldest first."""
         changes = [*self._changed_before, self.changed]
         self.changed, self._changed_before = {}, []
         return changes

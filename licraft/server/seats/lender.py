@@ -155,7 +155,7 @@ class Lender:
     ) -> None:
         """Count seats as set aside no more: they have moved, or can be granted here again.
 
-        A later start has forgotten what the earlier one set aside.
+        A later start has forgotten the seats that the earlier one set aside.
         """
         if incarnation == self._grants.incarnation:
             queue.set_aside = max(0, queue.set_aside - count)

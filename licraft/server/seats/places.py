@@ -1,9 +1,10 @@
-"""The order in which the whole pool serves those who wait: by their place, then by time.
+"""The order in which the whole pool serves waiting clients: by their place, then by time.
 
 Both are in one number, the *turn*, and the lowest is served first. Time is a log index, that at
-which a client began to wait. Who waits at another server now, or again after a restart, does not
-know it, and says for how long it has waited. So each server remembers the log index of every
-second. What it has missed it takes from the replicated state, which has some moments of the past.
+which a client began to wait. A client that waits at another server now, or again after a restart,
+does not know it, and says for how long it has waited. So each server remembers the log index of
+every second. It takes the seconds that it has missed from the replicated state, which has some
+moments of the past.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _INDEXES = 1 << 40
 
 
 def turn(place: int, index: int) -> int:
-    """The turn of who has a place by the policy, and has waited since a log index.
+    """The turn of a client that has a place by the policy, and has waited since a log index.
 
     At the usual place it is the log index alone, as for servers that know no places.
     """

@@ -25,7 +25,7 @@ class ReportedCheckout(msgspec.Struct, array_like=True, gc=False):
 
 
 class Report(msgspec.Struct, tag="report", array_like=True):
-    """Tells the leader what changed in a server's record.
+    """Tells the leader the changes in a server's record.
 
     The report with `number` 0 begins the whole record anew; the next ones count up from there.
     """
@@ -93,7 +93,7 @@ class TellOver(msgspec.Struct, tag="over", array_like=True):
 
 
 class AskUnused(msgspec.Struct, tag="unused", array_like=True):
-    """Asks a server what another one could borrow of a feature now."""
+    """Asks a server how many seats of a feature another one could borrow now."""
 
     feature: str
 
@@ -122,7 +122,7 @@ class RevokeAnswer(msgspec.Struct, array_like=True):
 
 
 class Unused(msgspec.Struct, array_like=True):
-    """One server's seats of a feature; `lendable` are those that it would give to another now."""
+    """One server's seats of a feature; `lendable` counts the seats that it would lend now."""
 
     in_use: int
     lendable: int

@@ -25,8 +25,8 @@ class Header(msgspec.Struct, tag="record"):
 class Held(msgspec.Struct, tag="=", array_like=True, gc=False):
     """A checkout that was put on record: this object in memory, and its line.
 
-    A server may have a million of them. So the garbage collector never looks at one, and what the
-    token says of the client is not kept a second time.
+    A server may have a million of them. So the garbage collector never looks at one, and the
+    client's fields in the token are not kept a second time.
     """
 
     id: str
@@ -66,7 +66,7 @@ class Moved(msgspec.Struct, tag="m", array_like=True, gc=False):
 
 
 class Started(msgspec.Struct, tag="s", array_like=True, gc=False):
-    """A later start of the server: the lines before are what it knew when it came up."""
+    """A later start of the server: the lines before are the record that it had when it came up."""
 
     incarnation: int
     boot: str

@@ -76,7 +76,7 @@ class RecordLog:
         self._path = path
         self.boot = boot
         self._loaded_bytes = 0
-        # What gets every line: the file, and a copy that is being made, or one of them.
+        # The files that get every line: the file, and a copy that is being made, or one of them.
         self._files: list[int] = []
         self._uncopied: Iterator[Iterable[Checkout]] | None = None
         self._placing: Thread | None = None
@@ -137,7 +137,7 @@ class RecordLog:
     def begin(self, *, loaded: bool) -> None:
         """Get ready for a start of this server, whose changes are noted from here on.
 
-        They follow what the file has if that is the whole record: if it was `loaded`, or if this
+        They follow the file's lines if these are the whole record: if it was `loaded`, or if this
         process has written it. It is believed to be of this start when `start` has said so.
         """
         self._begun = False

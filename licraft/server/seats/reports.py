@@ -1,8 +1,8 @@
 """Tells the leader which checkouts this server has granted, and asks other servers for theirs.
 
-Each server reports its whole record to a new leader, and then every second what changed. The leader
-thus knows what a server had granted that does not answer any more. A listing of the pool's
-checkouts asks each server itself, and the leader for those that are silent.
+Each server reports its whole record to a new leader, and then its changes every second. The leader
+thus knows the checkouts of a server that does not answer any more. A listing of the pool's
+checkouts asks each server itself, and the leader for the checkouts of silent servers.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class _ReportedRecord:
         """By the end of the id and by the id, encoded: that takes a third of the memory."""
 
     def take(self, report: Report) -> None:
-        """Follow what has changed."""
+        """Add and remove the checkouts that a report names."""
         for checkout in report.added:
             part = self.parts.setdefault(checkout.id[-2:], {})
             part[checkout.id] = questions.encode(checkout)
@@ -118,13 +118,13 @@ class Reports:
             log.error("the report to the leader failed", exc_info=reporting.exception())
 
     async def _report(self) -> None:
-        """Tell the leader what changed since the last report, or all if it is a new leader."""
+        """Send the leader the changes since the last report; a new leader gets the whole record."""
         status = self._here.status()
         leader = status.leader
         if leader != self._here.name:
             await self._forget()
         target = (leader, status.term, self._grants.incarnation)
-        # What changes while this is told is told by the next report.
+        # Changes during this report go into the next one.
         changes = self._grants.take_changes()
         if sum(map(len, changes)) > BUSY:
             await self._tell_over(changes)
@@ -253,7 +253,7 @@ class Reports:
         return Listing(lines, truncated, self._here.clock.wall())
 
     async def _reported_by(self, search: Search) -> Listing:
-        """List the checkouts that a server has reported, without those that have moved since."""
+        """List the checkouts that a server has reported, except the ones that have moved since."""
         record = self._records.get(search.server)
         if record is None or not record.next_number:
             return Listing([], False, None)
@@ -268,7 +268,7 @@ class Reports:
     # -- asking other servers -------------------------------------------------------------
 
     async def unused(self, server: str, feature: str, within_s: float) -> Unused | None:
-        """What another server would lend of a feature now; None if it does not say so in time."""
+        """Another server's lendable seats of a feature now; None if it does not answer in time."""
         try:
             answer = await self._here.engine.ask(
                 server, questions.encode(AskUnused(feature)), within_s

@@ -1,4 +1,4 @@
-"""What a token says."""
+"""The fields of a token."""
 
 from __future__ import annotations
 
