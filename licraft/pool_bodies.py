@@ -14,7 +14,7 @@ _Feature = Annotated[str, Meta(min_length=1, max_length=128)]
 
 
 class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """`PUT /v1/pool`: settings to change; those that are left out stay.
+    """`PUT /v1/pool`: settings to change; a setting that is left out stays.
 
     People see the pool as `shown_as`, or by its own name if that is empty. They are told to ask
     `contact`, or for some features those in `contacts`; an empty text removes one.

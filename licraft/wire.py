@@ -23,7 +23,7 @@ MAX_POLICY_CHARS = 2 * 1024 * 1024
 MAX_COUNT = 1_000_000
 MAX_WAIT_S = 3600.0
 SLICE_S = 40.0
-"""Who waits for longer asks for so long at a time; servers keep the place in between."""
+"""A client splits a longer wait into requests of this length; servers keep its place in between."""
 MAX_TOKENS = 1000
 MAX_FEATURES = 100
 """How many features one call checks out."""
@@ -52,9 +52,9 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     """`POST /v1/authorizations`: `count` seats of `feature`, waiting up to `wait` seconds.
 
     `waited` is for how many seconds the client has asked for them already, here or elsewhere: that
-    is its place among those who wait. `instead_of` is the token of a checkout that
-    ends when this one is granted. `booking` names a job: what it has booked
-    is taken from there.
+    is its place in the queue. `instead_of` is the token of a checkout that
+    ends when this one is granted. `booking` names a job: seats that it has booked are taken from
+    its booking.
     """
 
     feature: Name
@@ -147,7 +147,7 @@ class Authorization(Struct):
     proof: Proof | UnsetType | None = UNSET
     expires: str | UnsetType = UNSET
     expires_in_days: int | UnsetType = UNSET  # by the pool clock, 0 on the last day
-    # What the feature's license codes say beside its seats; left out if that is nothing.
+    # The terms of the feature's license codes beside its seats; left out if there are none.
     version: str | UnsetType | None = UNSET
     options: dict[str, str] | UnsetType = UNSET
     # After so many idle seconds the seats are taken back; left out if they are not.
@@ -189,7 +189,7 @@ class HeartbeatAnswer(Struct, omit_defaults=True):
 
 
 class CheckinAnswer(Struct):
-    """The ids of the checkouts that this request ended, and of those that had ended before."""
+    """The ids of the checkouts that this request ended, and of checkouts that had ended before."""
 
     released: list[str]
     unknown: list[str]
@@ -280,7 +280,7 @@ class OpenBorrow(Struct):
     reason: str
     want: int
     need: int
-    # leader | others: who is asked for seats at the moment; null when all have been asked, and
+    # leader | others: the source asked for seats at the moment; null when all have been asked, and
     # the borrow waits for seats that are checked in.
     source: str | None
     # The others that the leader has asked, in this order.
@@ -333,7 +333,7 @@ class AllocationView(Struct):
 
 
 class VersionView(Struct):
-    """Seats for a version and older ones; null is every version. `free` is what it can get now."""
+    """Seats for a version and older ones; null is every version. It can get `free` seats now."""
 
     version: str | None
     seats: int
@@ -343,8 +343,8 @@ class VersionView(Struct):
 class FeatureView(Struct):
     """`GET /v1/features/F`; always `free + sum(allocated) + commuters == deployed`.
 
-    `to_give` seats are above their servers' targets, and move when they are checked in. `missing`
-    seats are what servers lack to their targets. `index` is the log index of this state.
+    `to_give` seats are above their servers' targets, and move when they are checked in. Servers are
+    `missing` seats short of their targets. `index` is the log index of this state.
     """
 
     feature: str
@@ -435,7 +435,7 @@ class RefusedView(Struct):
 
 
 class PolicyDocument(Struct):
-    """`GET /v1/policy`: the rules that say who may use which features; number 0 if none."""
+    """`GET /v1/policy`: the rules for the use of features; number 0 if none."""
 
     number: int
     text: str

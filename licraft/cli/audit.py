@@ -28,9 +28,9 @@ _SHOWN = 20
 def audit() -> None:
     """Show and verify the record of administrators' changes.
 
-    Every server writes each change into audit.log in its data directory: who made it, from
-    which address, and what it was before and after. Each line has a hash over those before
-    it, so that altered or missing lines show.
+    Every server writes each change into audit.log in its data directory: its author, the author's
+    address, and the values before and after. Each line has a hash over those before it, so that
+    altered or missing lines show.
     """
 
 
@@ -75,9 +75,9 @@ def verify(pool: PoolOptions, files: tuple[Path, ...], first: int, against_pool:
     """Find records that were altered, removed or moved.
 
     FILE is audit.log in the data directory of a server; older parts (audit.log.1, ...) are
-    read with it. Give the files of several servers: they must agree, and one has what
-    another lacks. Missing records at the end show in the file of another server, or with
-    --against-pool. Without FILE the last 256 records of the pool are checked.
+    read with it. Give the files of several servers: they must agree, and one fills the gaps of
+    another. Missing records at the end show in the file of another server, or with --against-pool.
+    Without FILE the last 256 records of the pool are checked.
 
     Exit status 1 if anything is wrong.
 
@@ -98,7 +98,7 @@ def verify(pool: PoolOptions, files: tuple[Path, ...], first: int, against_pool:
         first = min(records, default=1)
     faults += chain_faults([records[number] for number in sorted(records)], first)
     for name, begin, end in holes:
-        # What no source has is among the faults of the chain.
+        # A record that is in no source is among the faults of the chain.
         if missing := [n for n in records if begin <= n <= end]:
             numbers = f"record {missing[0]}" if len(missing) == 1 else f"{len(missing)} records"
             faults.append(f"{name}: lacks {numbers} between {begin - 1} and {end + 1}")
@@ -124,7 +124,7 @@ def verify(pool: PoolOptions, files: tuple[Path, ...], first: int, against_pool:
 def _read(path: Path, faults: list[str], holes: list[Hole]) -> list[AuditRecord]:
     """The records of one server's files, the oldest first.
 
-    Adds what is wrong to `faults`, and to `holes` what is missing without a line about it.
+    Adds unreadable and misplaced lines to `faults`, and to `holes` the gaps that no line explains.
     """
     from licraft.core.audit import AuditFault, AuditRecord, read_line
     from licraft.server.administration.audit_log import OLD_FILES, audit_files
@@ -174,7 +174,7 @@ def _lines(path: Path) -> Iterator[tuple[int, str]]:
 
 
 def _received(lines: Iterable[AuditLine], faults: list[str]) -> list[AuditRecord]:
-    """The records in a server's answer; adds to `faults` those that do not fit their hash."""
+    """The records in a server's answer; a record that does not fit its hash goes to `faults`."""
     import msgspec
 
     from licraft.core.audit import AuditRecord

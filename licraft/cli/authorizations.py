@@ -1,4 +1,4 @@
-"""`licraft authorizations`: the checkouts, and who holds them."""
+"""`licraft authorizations`: the checkouts and their holders."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _COLUMNS: Columns[AuthorizationView] = {
 def authorizations(
     pool: PoolOptions, feature: str | None, user: str | None, server: str | None
 ) -> None:
-    """List the checkouts: who holds which seats.
+    """List the checkouts, with their holders and seats.
 
     \b
     licraft authorizations --feature cad

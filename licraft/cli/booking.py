@@ -71,7 +71,7 @@ _user = click.option("--user", metavar="NAME", help="Whose programs use the seat
 def booking() -> None:
     """Book seats for a job before it begins.
 
-    They are kept for the programs of the job: those that run with LICRAFT_BOOKING=JOB.
+    They are kept for the programs of the job, which run with LICRAFT_BOOKING=JOB.
     """
 
 
@@ -190,7 +190,7 @@ def show(pool: PoolOptions) -> None:
 @_user
 @pool_options
 def end(pool: PoolOptions, job: str, user: str | None) -> None:
-    """Free what JOB has booked, before its time is over.
+    """Free the booked seats of JOB before their time is over.
 
     Its programs keep the seats that they have. For the booking of somebody else it needs the
     administrator's token.

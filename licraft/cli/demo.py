@@ -357,11 +357,11 @@ def _watch(servers: Sequence[ServerProcess], stop: _Stop) -> None:
     raise _Failed("every server has ended")
 
 
-# --- What the user sees ---
+# --- Output ---
 
 
 def _facts(place: Path, members: Sequence[_Member], licensed: Mapping[str, int]) -> str:
-    """What runs, for programs: a line of JSON."""
+    """The demo's servers, features and vendor key, for programs: a line of JSON."""
     servers = {member.settings.server: member.settings.own.api for member in members}
     features, key = dict(licensed) or SAMPLE, str(place / PUBLIC_NAME)
     return json.dumps({"servers": servers, "features": features, "vendor_key": key})

@@ -58,7 +58,7 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     """Show the seats of every feature.
 
     VERSION has the newest version that is licensed or, of several, the seats for each.
-    LICENSED are the seats that the license codes grant. Those that are not retired are IN
+    LICENSED are the seats that the license codes grant. Unless they are retired, they are IN
     SERVICE: at the servers, or in the FREE POOL from which servers borrow. Idle seats that are
     reserved or booked are KEPT. With FEATURE, the seats of that feature at each server.
 
@@ -105,7 +105,7 @@ def print_features(
 
 
 def _status(seats: FeatureView) -> str:
-    """The status of the license, with what an administrator should know beside it."""
+    """The status of the license, with a note such as retiring seats or the days left."""
     if seats.over:
         return f"{seats.status}, retiring {seats.over}"
     if seats.overdrawn:

@@ -276,7 +276,7 @@ def set_clock(pool: PoolOptions) -> None:
 
     Licenses expire by the clock of the pool. When a server's clock was wrong for hours, that
     of the pool may be ahead for good: `licraft status` says so. This sets it back to the clock
-    of the server that answers, by at most what it has gone ahead at once in the last 7 days.
+    of the server that answers, by at most its jumps ahead in the last 7 days.
     The audit keeps it.
 
     \b
@@ -295,7 +295,7 @@ def diff(pool: PoolOptions, files: tuple[str, ...]) -> None:
 
     The codes that only one of them has are listed. With one FILE it is compared with the
     installed file, and an administrator is told which features would get fewer seats.
-    Without FILE the installed file is compared with those that single servers were given
+    Without FILE the installed file is compared with the files that single servers were given
     under the same number.
 
     \b

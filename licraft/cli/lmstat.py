@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Wanted:
-    """What of a pool is to be shown; an empty text stands for all."""
+    """The parts of a pool to show; an empty text stands for all."""
 
     feature: str | None = None
     vendor: str | None = None
@@ -107,7 +107,7 @@ def lmstat(
 
 
 def _answer(client: Client, view: PoolView, what: Wanted) -> Iterable[str]:
-    """Ask the pool for all that is wanted; returns what is to be printed below the heading."""
+    """Ask the pool for the wanted parts; returns the lines to print below the heading."""
     if what.licenses is not None:
         codes = licenses_of(client.license())
         return report.license_table(c for c in codes if what.licenses in ("", c.feature))

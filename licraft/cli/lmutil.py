@@ -33,7 +33,7 @@ _INSTEAD = {
     "lmswitchr": "licraft report",
     "lmborrow": "licraft offline take FEATURE",
 }
-"""What does the work of commands that `lmutil` does not have."""
+"""The replacement for each command that this `lmutil` does not have."""
 
 
 def main(arguments: Sequence[str] | None = None) -> NoReturn:

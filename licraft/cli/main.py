@@ -1,4 +1,4 @@
-"""The `licraft` command: its list of commands, and what it does when one of them fails.
+"""The `licraft` command: its list of commands, and the handling of their failures.
 
 The module of a command is imported when the command runs, so that `licraft --help` is quick and
 `licraft exec` loads nothing of a server.
@@ -28,7 +28,7 @@ GROUPS = {
         "why": "Say whether seats could be had now, and if not, why.",
         "free": "Print how many seats could be had now, for scripts.",
         "features": "Show the seats of every feature.",
-        "authorizations": "List the checkouts: who holds which seats.",
+        "authorizations": "List the checkouts, with their holders and seats.",
         "queue": "Show who waits for seats, and who is next.",
         "servers": "List the license servers.",
         "report": "Report on past use, and how many seats are enough.",

@@ -1,4 +1,4 @@
-"""`licraft policy`: who may use which features; also from the files of other products."""
+"""`licraft policy`: the rules for the use of features; also from the files of other products."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def show(pool: PoolOptions) -> None:
 @click.argument("file", metavar="FILE")
 @pool_options
 def check(pool: PoolOptions, file: str) -> int:
-    """Show the effect of a policy on those who have seats now.
+    """Show the effect of a policy on the present holders of seats.
 
     Nothing is installed. Exit status 1 if something in the policy looks like a mistake.
 
@@ -98,7 +98,7 @@ def check(pool: PoolOptions, file: str) -> int:
 def install(pool: PoolOptions, file: str, anyway: bool) -> None:
     """Install a policy on the whole pool (administrator).
 
-    Its `number` must be greater than that of the installed one. Who has a seat keeps it: the
+    Its `number` must be greater than that of the installed one. Holders keep their seats: the
     rules are for new checkouts.
 
     \b
@@ -159,7 +159,7 @@ def import_(file: str, product: str | None, number: int, packages: dict[str, lis
     """Make a policy of another product's file.
 
     It reads the options files of FlexNet and RLM, and Sentinel's lsreserv. The policy is
-    printed; what became of each line is told beside it, on standard error.
+    printed; a report on each line of the file goes to standard error.
 
     \b
     licraft policy import vendor.opt > policy.yaml

@@ -49,7 +49,7 @@ def pool() -> None:
 @pool.command()
 @pool_options
 def request(pool: PoolOptions) -> None:
-    """Print what the vendor needs to bind licenses to this pool.
+    """Print a request for the vendor to bind licenses to this pool.
 
     Mail it to your vendor: it has no secrets. License codes that are bound to the pool key
     count in this pool alone, and programs can check that its servers belong to it.

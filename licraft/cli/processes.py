@@ -2,7 +2,7 @@
 
 Each is a process, and a server of the pool with seats, data and ports of its own: `alpha`,
 `alpha.2`, `alpha.3`. Their folders in `data_dir` say which there are. `supervise` runs them, and
-`Sibling` is what each of them does for the others.
+`Sibling` has the duties of each toward the others.
 """
 
 from __future__ import annotations
@@ -118,12 +118,12 @@ class Sibling:
 
     @property
     def listen(self) -> HostPort:
-        """Where this server alone accepts programs, and whoever wants its own figures."""
+        """The address of this server alone, for programs and for readers of its own figures."""
         host, port = self.settings.api.listen
         return HostPort(host, port + 1 if self.settings is self.machine else port)
 
     def tell(self, state: str) -> None:
-        """Tell the process that runs all servers what systemd is told of a single one."""
+        """Report a state to the process that runs all servers, as a single one does to systemd."""
         with contextlib.suppress(BrokenPipeError):  # It was killed, and this server ends, too.
             os.write(self.pipe, state.encode())
 
@@ -131,8 +131,8 @@ class Sibling:
         """Accept programs at the machine's port, and see that the machine has all its servers.
 
         A server that has just started would refuse programs that another one can serve. So it
-        accepts them when it may act, or after a while: then somebody has to say what is wrong.
-        Later it leaves them to the others while it could only send them there.
+        accepts them when it may act, or after a while: then somebody has to tell them of the
+        trouble. Later it leaves them to the others while it could only send them there.
         """
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(_until_acting(server), _SILENT_S)

@@ -1,4 +1,4 @@
-"""`licraft queue`: who waits for seats, in the order in which they are served."""
+"""`licraft queue`: the requests that wait for seats, in the order in which they are served."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def queue(pool: PoolOptions, feature: str | None, first: str | None) -> None:
     """Show who waits for seats, and who is next.
 
     It is one order for the whole pool: a lower PRIORITY comes first, by the policy, and of equal
-    ones who has waited for longer.
+    ones the request that has waited for longer.
 
     \b
     licraft queue cad --watch
@@ -54,7 +54,7 @@ def queue(pool: PoolOptions, feature: str | None, first: str | None) -> None:
 
 
 def _explain(found: QueueList) -> None:
-    """Say how long people usually wait, and what the table lacks."""
+    """Say how long people usually wait, and which requests the table lacks."""
     for feature, usual_s in sorted(found.usual.items()):
         click.echo(fitted(f"{feature}: {waited_of_late(usual_s)}"))
     if rest := found.total - len(found.waiting):

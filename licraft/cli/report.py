@@ -112,7 +112,7 @@ def usage(
     """Say how seats were used, and how many would have been enough (administrator).
 
     SEATS are in service today, and IDLE were never used in the time. With the seats in FOR 95%,
-    at least 95 % of the requests would have been granted at once; those that were denied or
+    at least 95 % of the requests would have been granted at once; requests that were denied or
     had to wait count too. Below the table is how many seats to buy for the busiest month.
 
     \b
@@ -208,7 +208,7 @@ def _follow(usage: Usage, lines: Iterator[Line], period: Period) -> None:
 
 
 def _names_of(by: str | None, groups: Path | None) -> Callable[[Holder], str] | None:
-    """Tells for whom use is summed up."""
+    """A function that names the user, host or group under which a holder's use is summed up."""
     if by == "user":
         return lambda who: who.user
     if by == "host":
@@ -270,7 +270,7 @@ def _show(found: UsageReport) -> None:
 
 
 def _show_more(use: FeatureUsage) -> None:
-    """Print what is enough, why requests were denied, and the hours of the week."""
+    """Print how many seats are enough, why requests were denied, and the hours of the week."""
     from licraft.reports.advice import advice, denials
 
     if not use.advice:

@@ -75,8 +75,8 @@ def run(config: Path, processes: int, check: bool) -> None:
 
     Ctrl-C or SIGTERM stops it: it hands its unused seats and leadership over first, and
     grants again at once when it is started again. SIGHUP makes it read the files again that
-    its configuration names: licenses, access tokens and certificates, and vendor keys, also
-    those that were added to `vendor_keys`. SIGUSR2 makes it start anew in the same process.
+    its configuration names: licenses, access tokens and certificates, and vendor keys, also keys
+    that were added to `vendor_keys`. SIGUSR2 makes it start anew in the same process.
 
     \b
     licraft run --config pool/alpha.yaml
@@ -193,7 +193,7 @@ def _state_after(
 async def start(
     settings: Settings, sibling: Sibling | None = None
 ) -> tuple[RunningServer, ApiServer]:
-    """Start a server and its HTTP API; waits for what time can bring."""
+    """Start a server and its HTTP API; repeats a step that raises NotThereYet."""
 
     async def tokens() -> Tokens | None:
         return read_tokens(settings)
@@ -232,7 +232,7 @@ async def reread(
     licenses: Licenses,
     expiries: Expiries,
 ) -> None:
-    """Read again what may change while a server runs; what is faulty stays as it was."""
+    """Read licenses, keys, tokens and certificates again; a faulty one keeps its old value."""
     log.info("SIGHUP: reading license_file, vendor_keys, tokens and certificates again")
     licenses.reread()
     faults = []

@@ -279,7 +279,7 @@ def _seats_left(client: Client, server: ServerView) -> str:
 def _steps(
     directory: Path, planned: PlannedServer, look: str, others: Sequence[str]
 ) -> Iterator[Step]:
-    """What is left to do when the pool has accepted a new server."""
+    """The steps that remain when the pool has accepted a new server."""
     yield from start_servers(directory, [planned], named=True)
     yield (
         f"Wait until {planned.name} has the pool's log. Until then its state is `joining`:",

@@ -45,5 +45,5 @@ def servers(pool: PoolOptions) -> None:
 
 
 def _lease(server: ServerView) -> str | None:
-    """What is left of the lease; only the server that answers knows its own."""
+    """The remaining time of the lease; only the server that answers knows its own."""
     return None if server.lease_remaining is None else f"{server.lease_remaining:.1f} s"

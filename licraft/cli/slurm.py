@@ -1,9 +1,9 @@
 """`licraft slurm`: Slurm learns how many seats there are, and how many are in use.
 
 Slurm asks no license server itself. Its database has *resources*, each with a `count` and with
-`lastconsumed`, the seats in use by anybody: from these it works out what its own jobs may take.
-`plan` makes the commands of `sacctmgr` that bring both up to date, and runs nothing. Where anything
-is in doubt, Slurm keeps the last value.
+`lastconsumed`, the seats in use by anybody: from these it works out how many seats its own jobs may
+take. `plan` makes the commands of `sacctmgr` that bring both up to date, and runs nothing. Where
+anything is in doubt, Slurm keeps the last value.
 
 When `lastconsumed` is set, Slurm subtracts the seats of its own jobs, and keeps the difference: the
 seats that others use. When a job takes over the seats of somebody at a desk, `lastconsumed` stays
@@ -73,7 +73,7 @@ class Known(NamedTuple):
 def resources(
     features: Iterable[FeatureView], view: PoolView
 ) -> tuple[dict[str, Resource], list[str]]:
-    """The resources that Slurm should have, by name, and what is in doubt about the others."""
+    """The resources that Slurm should have, by name, and the doubts about the other features."""
     features = list(features)
     silent = {server.name for server in view.servers if server.state == "down"}
     times = Counter(seats.feature.lower() for seats in features)
@@ -102,7 +102,7 @@ def plan(
     cluster: str,
     afresh: bool = True,
 ) -> Iterator[list[str]]:
-    """The next commands that make the resources that Slurm knows those that it should have.
+    """The next commands that bring Slurm's known resources in line with the wanted ones.
 
     A resource gets its cluster by a second command: only then does Slurm show how it counts shares.
     With `afresh`, Slurm works out anew how many seats others use, for each resource in use.
@@ -131,7 +131,7 @@ def plan(
 
 
 def read_resources(text: str) -> dict[str, Known]:
-    """What `sacctmgr show resource` prints: a line with `_FIELDS` for each."""
+    """Read the output of `sacctmgr show resource`: a line with `_FIELDS` for each resource."""
     found = {}
     for line in text.splitlines():
         parts = re.fullmatch(r"([^|]+)\|(\d+)\|(\d+)\|([^|]*)\|(\d+)", line)
@@ -165,12 +165,12 @@ def _cluster(named: str | None, wanted: Mapping[str, Resource], known: Mapping[s
 def agree(
     pool: PoolOptions, label: str, cluster: str | None, apply: bool, afresh: bool = True
 ) -> str:
-    """Make Slurm agree with the pool, or print how; returns what is in doubt."""
+    """Make Slurm agree with the pool, or print how; returns the doubts that remain."""
     doubts: list[str] = []
     try:
         with led(pool) as (client, view):
             wanted, doubts = resources(client.features(view.applied_index), view)
-        for _ in range(2 if apply else 1):  # Once more for those that are new.
+        for _ in range(2 if apply else 1):  # Once more for new resources.
             known = read_resources(_show("resource", f"server={label}", f"format={_FIELDS}"))
             commands = list(plan(wanted, known, label, _cluster(cluster, wanted, known), afresh))
             for command in commands:

@@ -14,7 +14,7 @@ class Doubt(Exception):
 
 
 def run(command: Sequence[str]) -> str:
-    """What a command prints; raises Doubt if it fails or hangs."""
+    """Run a command and return its output; raises Doubt if it fails or hangs."""
     shown = shlex.join(command)
     try:
         done = subprocess.run(

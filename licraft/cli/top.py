@@ -18,8 +18,8 @@ from licraft.cli.status import show
 def top(pool: PoolOptions) -> int:
     """Watch the pool live.
 
-    The fullest features come first. Enter shows who holds the seats of one; `?` lists all
-    keys, `q` quits. Without a terminal it prints what `licraft status` does, once.
+    The fullest features come first. Enter shows the holders of a feature; `?` lists all
+    keys, `q` quits. Without a terminal it prints the output of `licraft status`, once.
 
     \b
     licraft top

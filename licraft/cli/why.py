@@ -1,4 +1,4 @@
-"""`licraft why`: whether seats could be had now, and if not, why, who has them, and what to do."""
+"""`licraft why`: whether seats could be had now, and if not: the reason, holders and advice."""
 
 from __future__ import annotations
 
@@ -45,9 +45,9 @@ def why(
 ) -> int:
     """Say whether seats could be had now, and if not, why.
 
-    It shows who has the seats, those who have had them for the longest first, and what you can
-    do. SILENT is for how long a program has not been heard: one that works is heard about three
-    times a minute. No seat is taken.
+    It lists the holders of the seats, the oldest checkout first, and gives advice. SILENT is for
+    how long a program has not been heard: one that works is heard about three times a minute. No
+    seat is taken.
 
     Exit status 0 if a checkout would get the seats, 1 if not.
 
@@ -91,7 +91,7 @@ def answer(check: Check) -> str:
 
 
 def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:
-    """What the asker can do, and what an administrator can: a few words, and the way."""
+    """Advice for the asker and for an administrator: a few words, and the way."""
     feature = shlex.quote(check.feature)
     match check.reason:
         case "no_seats" if check.count > check.in_service:
@@ -111,7 +111,7 @@ def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:
 
 
 def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[str, str]]:
-    """What to do while others have the seats."""
+    """Advice for the time while others have the seats."""
     many = f" -n {check.count}" if check.count > 1 else ""
     yield "Wait for it", f"licraft exec {feature}{many} --wait 1h -- COMMAND"
     if check.place:

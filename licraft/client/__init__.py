@@ -10,7 +10,7 @@ The life of a seat, and the module for each part of it:
    thread of its own (`own_thread`), so all that follows exists once. `teller` calls the program's
    functions and log handlers, so that they hold up no heartbeat.
 2. `checkout` asks one server after another until one grants the seats.
-3. `validity` says how long a seat may be relied on; `seats` is what the program sees of it.
+3. `validity` says how long a seat may be relied on; `seats` shows it to the program.
 4. `held_seats` sends heartbeats when they are due, reports a lost seat and checks seats in.
    `absence` notices when the program itself did not run: then new seats are asked for first.
 5. `heartbeats` renews seats at their server or, if that does not answer, at another one.
@@ -18,9 +18,9 @@ The life of a seat, and the module for each part of it:
 
 Under these are `servers` (the pool's addresses, in the order to try them), `hedging` (a second
 connection when the first one is slow), `transport` (one HTTP request), `connection` (one of them
-to a server), `liveness` (is the server's machine still there?), `answers` (what a server's answer
-means) and `proof` (is the pool licensed by the vendor?). `administration` has the calls that
-concern the pool, not a seat. `offline` has the seats that this machine has taken along.
+to a server), `liveness` (is the server's machine still there?), `answers` (the meaning of a
+server's answer) and `proof` (is the pool licensed by the vendor?). `administration` has the calls
+that concern the pool, not a seat. `offline` has the seats that this machine has taken along.
 
 A program that embeds this package loads h11 and msgspec, and nothing of the server. It loads
 cryptography only if it gives a `vendor_key`. `clients/python` makes a distribution of it alone,

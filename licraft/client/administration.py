@@ -118,9 +118,9 @@ class AsyncPoolCalls(ABC):
         limit: int = 0,
         search: str | None = None,
     ) -> AuthorizationList:
-        """The checkouts of the pool, with their holders; only those that match what is given.
+        """The checkouts of the pool, with their holders; each given filter narrows the list.
 
-        With a `limit` there are at most so many, those that are held for the longest time.
+        With a `limit` there are at most so many: the checkouts held for the longest time.
         `search` is a part of a user's, a host's or a program's name.
         """
         filters = {"feature": feature, "user": user, "server": server, "search": search}
@@ -165,7 +165,7 @@ class AsyncPoolCalls(ABC):
         return (await self._request("GET", path, EventList)).events
 
     async def queue(self, feature: str | None = None, id: str | None = None) -> QueueList:
-        """Who waits for seats in the whole pool, in the order in which they are served.
+        """The requests that wait for seats in the whole pool, in the order of serving.
 
         `id` is one of those in `waiting`: then only the requests of that client.
         """
@@ -179,7 +179,7 @@ class AsyncPoolCalls(ABC):
         server: str | None = None,
         last: int = 0,
     ) -> AsyncIterator[PoolEvent]:
-        """What happens in the pool, as `Client.events` tells it; use it with `async for`."""
+        """The events of the pool, as `Client.events` gives them; read them with `async for`."""
         filters = {"feature": feature, "user": user, "server": server}
         latest = str(last) if last else None
         kind = ",".join(kinds) or None
@@ -214,7 +214,7 @@ class AsyncPoolCalls(ABC):
         return await self._request("POST", path, LicensePreview, text.encode(), changes=True)
 
     async def policy(self, index: int = 0) -> PolicyDocument:
-        """The rules that say who may use which features; number 0 if none are installed."""
+        """The policy, with the rules for the use of features; number 0 if none are installed."""
         return await self._request("GET", at_index("/v1/policy", index), PolicyDocument)
 
     async def rules(self, feature: str) -> RuleList:
@@ -263,7 +263,7 @@ class AsyncPoolCalls(ABC):
     async def set_clock(self) -> ClockAnswer:
         """Set the pool's clock back to that of the server that answers.
 
-        It goes back by at most what it has gone ahead at once in the last 7 days.
+        It goes back by at most its jumps ahead in the last 7 days.
         """
         return await self._change("POST", "/v1/clock", ClockAnswer)
 
@@ -421,7 +421,7 @@ class AsyncPoolCalls(ABC):
         return (await self._request("GET", "/v1/bookings", BookingList)).bookings
 
     async def end_booking(self, job: str, user: str | None = None) -> None:
-        """Free what a job has booked; its programs keep the seats that they have.
+        """Free the booked seats of a job; its programs keep the seats that they have.
 
         Safe to repeat. For the booking of another user it needs the admin token.
         """
@@ -530,7 +530,7 @@ class PoolCalls(ABC):
         server: str | None = None,
         last: int = 0,
     ) -> Iterator[PoolEvent]:
-        """What happens in the pool, as it happens, after the `last` events of before.
+        """The events of the pool, as they happen, after the `last` events of before.
 
         It goes on at another server when one is lost, and does not end. `kinds` are those of
         `licraft.monitoring.events.EventKind`. If too much happens to tell all, an event `missed`

@@ -1,4 +1,4 @@
-"""What a server's answer means: a result, a final error, or a reason to ask another server."""
+"""The meaning of a server's answer: a result, a final error, or a reason to ask another server."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Elsewhere(Struct, frozen=True):
 
     @property
     def did_nothing(self) -> bool:
-        """Whether a license server itself said that it has not done what was asked.
+        """Whether a license server itself said that it has not executed the request.
 
         A proxy that answers for a server cannot know: the server may have done it.
         """

@@ -76,7 +76,7 @@ _OLDER = "not_found"
 _NEWER = ("`waited`", "`booking`", "`instead_of`")
 """The fields that servers of version 0.1 refuse."""
 TELL_WAITED_S = 1.0
-"""Who has waited for less does not say so: older servers refuse the field."""
+"""A request leaves out `waited` below this time: older servers refuse the field."""
 DISOWN_S, MAX_DISOWN_S = 1.0, 27.0
 """The first and the last pause before a server is asked again for seats that nobody wants."""
 
@@ -338,7 +338,7 @@ class Granter:
     async def _take(
         self, wish: _Wish, url: str, granted: list[Authorization], sent_at: float
     ) -> list[Hold] | None:
-        """Take the granted seats if they are what was asked for, proved, and valid long enough."""
+        """Take the granted seats if they are as requested, proved, and valid long enough."""
         asked, proofs = wish.at(url), self._proofs
         tokens = [each.token for each in granted]
         if proofs:

@@ -1,4 +1,4 @@
-"""Open connections to servers, also to those that are given by name."""
+"""Open connections to servers, also to a server that is given by its host name."""
 
 from __future__ import annotations
 

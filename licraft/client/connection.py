@@ -17,7 +17,7 @@ Take = Callable[[bytes], Awaitable[None]]
 
 
 class Broken(Exception):
-    """The connection ended, or the server says what is no HTTP."""
+    """The connection ended, or the server's answer is not HTTP."""
 
 
 class Late(Exception):
@@ -108,7 +108,7 @@ class Connection:
             self._http.start_next_cycle()
 
     def _give_up(self) -> None:
-        """End an exchange that takes too long: what has arrived is still read."""
+        """End an exchange that takes too long: the bytes that have arrived are still read."""
         self._late = True
         self._writer.transport.abort()
 

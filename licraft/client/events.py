@@ -1,4 +1,4 @@
-"""Follow what happens in the pool: read the stream of events, and go on after a lost server."""
+"""Follow the events of the pool: read their stream, and go on after a lost server."""
 
 from __future__ import annotations
 

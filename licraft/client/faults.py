@@ -1,4 +1,4 @@
-"""What people can do about a connection that failed, in words and not in a library's."""
+"""Causes and remedies of a failed connection, in plain words instead of a library's."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _NOT_TLS = frozenset({"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "HTTP_REQU
 
 
 def in_words(error: BaseException, trusted: ssl.SSLContext | None = None, name: str = "") -> str:
-    """What is wrong and what to do, or else the error's own text on one line.
+    """The cause of an error and its remedy, or else the error's own text on one line.
 
     `trusted` has the authorities that the program was given, in the file `name`.
     """
@@ -57,7 +57,7 @@ def _expired(trusted: ssl.SSLContext | None, name: str) -> str:
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
-    """An error and what it came from."""
+    """An error and the chain of its causes."""
     cause: BaseException | None = error
     while cause is not None:
         yield cause

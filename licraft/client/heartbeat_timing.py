@@ -54,7 +54,7 @@ def overload_delay(retry_s: float, told_s: float, ttl_s: float, chance: float) -
 
 
 def pending_delay(told_s: float, ttl_s: float, chance: float) -> float:
-    """Seconds to the next try after `pending`: from half of what the server said to all of it."""
+    """Seconds to the next try after `pending`: from half to all of the server's `told_s`."""
     return min(max(told_s * (0.5 + 0.5 * chance), MIN_PENDING_S), ttl_s / 4)
 
 

@@ -115,7 +115,7 @@ class _Try(Struct):
     """One try to renew a batch whose checkouts are at the server `home`.
 
     `walk` is the servers left to ask, and `waiting` the checkouts that no server has decided
-    about. `pended` are those that a server told to ask again later. `told_s` is how long
+    about. `pended` are the checkouts that a server told to ask again later. `told_s` is how long
     overloaded servers asked not to be called.
     """
 
@@ -213,7 +213,7 @@ class Renewer:
     async def _linger(self, this: _Try, asking: list[asyncio.Task[_Said]]) -> None:
         """Ask the own server of the checkouts that another one told to ask again later.
 
-        It may be back by now. While it recovers from a crash, it renews what it had granted, but
+        It may be back by now. While it recovers from a crash, it renews its own grants, but
         hands nothing over to another server.
         """
         this.waiting = dict(this.pended)
@@ -271,7 +271,7 @@ class Renewer:
         return wait(this.ttl_s, this.remaining_s())
 
     async def _ask(self, this: _Try, question: _Question, walk: Iterator[str]) -> _Said:
-        """Ask the next server that can be reached, and confirm to it what it asks for."""
+        """Ask the next server that can be reached, and confirm the checkouts that it asks about."""
         this.gates.append(question.gate)
         reached = await self._contact.reach(walk, question.gate, self._sender(this, question))
         this.passed_over |= {passed.url for passed in reached.passed_over}
@@ -325,7 +325,7 @@ class Renewer:
     def _hear(
         self, this: _Try, question: _Question, outcome: Answer | NoAnswer
     ) -> dict[Renewal, int] | None:
-        """Apply an answer; return what is to be confirmed, or None if the answer is no use."""
+        """Apply an answer; return the checkouts to confirm, or None if the answer is no use."""
         url = outcome.url
         in_pool = self._routes.are_one_pool(url, this.home)
         answer = self._contact.heed(outcome, HeartbeatAnswer)

@@ -97,8 +97,9 @@ class Contact:
     ) -> T | None:
         """Ask one server after another until `heard` makes something of an outcome.
 
-        With a `pause_s`, the next one is asked after that time beside those that are silent: only
-        for requests that do no harm at two servers. `refusals` gets those that were not reached.
+        With a `pause_s`, the next one is asked after that time beside the silent servers: only
+        for requests that do no harm at two servers. `refusals` gets the failures of the servers
+        that were not reached.
         """
         asked_all = False
 
@@ -130,7 +131,7 @@ class Contact:
         return tuple(Elsewhere(outcome.url, outcome.detail) for outcome in passed)
 
     def heed(self, outcome: Answer | NoAnswer, body_type: type[T]) -> T | LicraftError | Elsewhere:
-        """Read an answer, and remember what it says about the servers."""
+        """Read an answer, and remember whether its server served, and the servers that it names."""
         answer = understand(outcome, body_type)
         if isinstance(answer, Elsewhere):
             self._routes.adopt(answer.servers, answer.url)

@@ -50,14 +50,14 @@ OLD_SEAT_S = 0.5
 ASK_AT_ONCE, TURN_S = 10, 1.0
 """For how many checkouts new seats are asked at the same time, and how long a turn lasts at most.
 
-Who then waits in a server's queue lets the next one ask.
+A request that still waits in a server's queue then lets the next one ask.
 """
 HERE = "offline"
 """In place of a server's URL: this machine has the seats itself."""
 
 
 class SeatsHere(Protocol):
-    """What stands in the place of a server for seats that this machine has taken along."""
+    """The stand-in for a server, for seats that this machine has taken along."""
 
     async def renew(self, home: str, batch: list[Renewal]) -> None:
         """Look after a batch of checkouts, and set when each is due again."""
@@ -199,7 +199,7 @@ class Keeper:
             await end([doing, closing])
 
     def give_back_soon(self, tokens: Sequence[str], home: str) -> None:
-        """Check tokens in without waiting for it, except those that a valid seat still has.
+        """Check tokens in without waiting for it, except the tokens of seats that are still valid.
 
         A request that repeats the `id` of a held checkout is answered with its token.
         """
@@ -208,7 +208,7 @@ class Keeper:
             self.errand(self.give_back(unused, home))
 
     async def settled(self, timeout_s: float) -> bool:
-        """Wait for the errands, and cancel those that last longer; return whether none did."""
+        """Wait for the errands, and cancel the late ones; return whether all ended in time."""
         until_s = asyncio.get_running_loop().time() + timeout_s
         while self._errands:  # One may begin another.
             left_s = max(0.0, until_s - asyncio.get_running_loop().time())
@@ -443,7 +443,7 @@ class Keeper:
         return done
 
     async def _give_back(self, tokens: list[str], home: str) -> bool:
-        """Ask one server after another, and listen to those that are slow meanwhile."""
+        """Ask one server after another, and keep listening to the slow ones meanwhile."""
         body = msgspec.json.encode(CheckinRequest(tokens=tokens))
         walk = self._routes.walk(self._clock, home, trust_home=True)
         wait_s = min(self._read_timeout_s, CHECKIN_WAIT_S)

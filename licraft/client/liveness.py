@@ -1,8 +1,8 @@
 """Find out whether a server's machine still runs, by its TCP acknowledgments.
 
 Neither a server that hangs nor a machine that is gone answers a request. But the kernel of a
-machine that runs acknowledges what it receives. Linux tells whether it did (tcp(7), TCP_INFO); on
-other systems every machine counts as running.
+machine that runs acknowledges the bytes that it receives. Linux tells whether it did (tcp(7),
+TCP_INFO); on other systems every machine counts as running.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _RETRANSMITS_AT, _UNACKED_AT = 2, 24  # struct tcp_info of linux/tcp.h
 
 
 class Wire(Protocol):
-    """A connected socket, or what an event loop shows of it."""
+    """A connected socket, or an event loop's wrapper of it."""
 
     def fileno(self) -> int:
         """The socket's descriptor, or -1 when it is closed."""
@@ -31,7 +31,7 @@ class Wires:
         self._open: dict[str, list[Wire]] = {}
 
     def add(self, url: str, wire: Wire | None) -> None:
-        """Add a new connection, and forget those that are closed."""
+        """Add a new connection, and forget the closed ones."""
         self._open = {known: found for known in self._open if (found := self._alive(known))}
         if wire is not None:
             self._open.setdefault(url, []).append(wire)

@@ -87,7 +87,7 @@ class _Clock:
 
 
 class _Use(msgspec.Struct):
-    """Seats that this program uses of those that its machine has."""
+    """This program's share of the seats that its machine has."""
 
     saved: SavedSeat
     places: Places
@@ -223,7 +223,7 @@ class MachineSeats:
     # -- looking after them -----------------------------------------------------------------
 
     async def renew(self, home: str, batch: list[Renewal]) -> None:
-        """Put the time down, renew what is used for a while, and tell when the end is near."""
+        """Put the time down, renew the seats in use for a while, and tell when the end is near."""
         for renewal in batch:
             use = self._uses.get(renewal.hold.token)
             if use is not None:
@@ -269,7 +269,7 @@ class MachineSeats:
     async def take(
         self, feature: str, days: float | None, count: int, version: str | None
     ) -> OfflineSeat:
-        """Have the pool keep seats for this machine; what is here already is renewed."""
+        """Have the pool keep seats for this machine; seats that are here already are renewed."""
         here = self._named(feature)
         try:
             self._key = (await self._pool.pool()).pool_key
@@ -393,7 +393,7 @@ class MachineSeats:
         if places is None:
             raise InvalidRequest(f"{name}: a program here still uses it: end that first")
         try:
-            # First it ends here: whatever happens then, nobody uses what somebody else may have.
+            # First it ends here: then no failure leaves seats in use that somebody else may have.
             self.files.give_up(saved, RETURNED if saved.by_text else RETURNING)
             return await self._hand_in_or_text(saved)
         except LicraftError as error:
@@ -468,7 +468,7 @@ class MachineSeats:
         return answer_text(ticket.id, answered)
 
     async def hand_in(self, id: str, key: str) -> None:
-        """Give seats back for who knows their key."""
+        """Give seats back to the pool; their key proves the right to do so."""
         body = msgspec.json.encode(OfflineReturn(key))
         await self.post(f"/v1/offline/{id}/return", type(None), body)
 
@@ -527,7 +527,7 @@ def _is_of(saved: SavedSeat, pool_key: str) -> bool:
 
 
 def _names(saved: SavedSeat) -> tuple[str, str]:
-    """What people call seats."""
+    """The names by which people refer to saved seats: the id and the feature."""
     return saved.ticket.id, saved.ticket.feature
 
 

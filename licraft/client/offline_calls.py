@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class AsyncOfflineCalls(AsyncPoolCalls):
-    """What `AsyncClient` does with seats that can be used without a network."""
+    """The calls of `AsyncClient` for seats that can be used without a network."""
 
     _clock: Clock
     _closed: bool
@@ -109,7 +109,7 @@ class AsyncOfflineCalls(AsyncPoolCalls):
                 return
 
     def _machine_seats(self) -> MachineSeats:
-        """What this machine has taken along."""
+        """The seats that this machine has taken along."""
         if self._machine is None:
             from licraft.client.offline import MachineSeats
 
@@ -118,7 +118,7 @@ class AsyncOfflineCalls(AsyncPoolCalls):
         return self._machine
 
     async def _grant(self, request: Wish) -> list[Hold]:
-        """Seats that this machine has taken along, or else those that a server grants."""
+        """Seats that this machine has taken along, or else seats that a server grants."""
         here: list[Hold] = []
         why = ""
         if request.booking is UNSET and has_seats():

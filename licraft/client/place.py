@@ -1,4 +1,4 @@
-"""Tells a program its place among those who wait for the same feature."""
+"""Tells a program its place in the queue of its feature."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from licraft.client.administration import AsyncPoolCalls
 from licraft.errors import LicraftError
 
 FIRST_S = 1.0
-"""Who is served sooner is not told anything."""
+"""A program that is served sooner is not told its place."""
 EACH_S = 10.0
 
 OnWaiting = Callable[[int, Optional[float]], object]

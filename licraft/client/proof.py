@@ -66,7 +66,7 @@ class _Payload(msgspec.Struct):
         return bool(self.options.get("share"))
 
     def tell(self, granted: Authorization, day: date) -> None:
-        """Have an answer say about the license what the vendor has signed."""
+        """Replace the license terms in an answer with the terms that the vendor has signed."""
         # These two say which seats there are, and nothing to programs.
         ours = ("replaces", "overdraft") if "replaces" in self.options else ()
         granted.version = self.version

@@ -358,7 +358,7 @@ class SeatView:
 
     @property
     def options(self) -> dict[str, str]:
-        """What the vendor has written into the license code beside its seats."""
+        """The options that the vendor has written into the license code beside its seats."""
         return dict(self._hold.options)
 
     @property

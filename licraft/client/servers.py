@@ -65,7 +65,7 @@ def given_pool(
 
 
 def given_urls(urls: Iterable[str] | str) -> tuple[str, ...]:
-    """The normal forms of what a program names, without repetitions; raises InvalidRequest.
+    """The normal forms of a program's server URLs, without repetitions; raises InvalidRequest.
 
     A text is read as LICRAFT_SERVERS is.
     """

@@ -43,8 +43,8 @@ async def first_of(
 ) -> T | None:
     """Return the first result that is not None, or None if no try has one.
 
-    The next try begins when one has failed, or after `pause_s` beside those that still run; None
-    has each wait for the one before.
+    The next try begins when one has failed, or after `pause_s` beside the tries that still run;
+    None has each wait for the one before.
     """
     running: list[asyncio.Task[T | None]] = []
     more = True

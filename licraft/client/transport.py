@@ -180,7 +180,7 @@ class Transport:
         )
 
     def unheard(self, url: str) -> bool:
-        """Whether the machine of `url` does not acknowledge what is sent to it."""
+        """Whether the machine of `url` does not acknowledge the bytes sent to it."""
         return self._wires.unheard(url)
 
     def _request(
@@ -316,6 +316,6 @@ def _changed_s(path: str) -> float:
 def _said(
     error: Exception, otherwise: str, trusted: ssl.SSLContext | None = None, name: str = ""
 ) -> str:
-    """The error in words, with what failed in front."""
+    """The error in words, with the failed step in front."""
     text = in_words(error, trusted, name)
     return f"{otherwise}: {text}" if text else otherwise

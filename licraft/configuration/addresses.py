@@ -18,7 +18,7 @@ class HostPort(NamedTuple):
 
 
 def parse_address(text: str) -> HostPort:
-    """Read `host:port` or `[host]:port`; ValueError says what is expected."""
+    """Read `host:port` or `[host]:port`; ValueError names the expected form."""
     host, _, port = text.rpartition(":")
     bracketed = host.startswith("[") and host.endswith("]")
     host = host[1:-1] if bracketed else host

@@ -106,7 +106,7 @@ def local_servers(count: int, port: int) -> tuple[PlannedServer, ...]:
 
 
 def parse_server(text: str) -> PlannedServer:
-    """Read `NAME=HOST:APIPORT:PEERPORT`; ValueError says what is wrong."""
+    """Read `NAME=HOST:APIPORT:PEERPORT`; ValueError names the fault."""
     name, equals, address = text.partition("=")
     if not equals:
         raise ValueError(f"{text!r} is not NAME=HOST:APIPORT:PEERPORT")

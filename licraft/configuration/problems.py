@@ -1,4 +1,4 @@
-"""What is wrong with a configuration, in words: `key.path: found X; expected Y`."""
+"""The faults of a configuration, in words: `key.path: found X; expected Y`."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ _MISSING = {
     "cert": "a PEM file",
     "key": "a PEM file",
 }
-"""What is expected where a required key is missing."""
+"""The expected value of each required key, for the message that it is missing."""
 
 _STAND_IN: dict[str, Any] = {
     "pool": "x",
@@ -96,7 +96,7 @@ def examine(
 
 
 def warnings(settings: Settings) -> Iterator[str]:
-    """What is likely a mistake, though a server can run with it."""
+    """Warnings about settings that are likely mistakes, though a server can run with them."""
     told, listen = url(settings.own.api), settings.api.listen
     if told.scheme == "http" and told.port == 80 != listen.port:
         yield (

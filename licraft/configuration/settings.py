@@ -1,7 +1,7 @@
 """The settings of a license server: each key of its configuration file, with its default.
 
 To add a key, add a field here and explain it in `config/node.yaml`. The text of a validator's
-ValueError is what follows "expected" in a message; `problems` has the other messages.
+ValueError follows the word "expected" in a message; `problems` has the other messages.
 """
 
 from __future__ import annotations
@@ -31,8 +31,8 @@ def _name(value: object) -> str:
 def _path(value: object, info: ValidationInfo) -> Path:
     """A path, which is relative to the folder of the file; `~` is the home folder.
 
-    What a shell or Windows would read in another way is refused: a server would start with an empty
-    folder of that name. But a path that exists is meant as it is written.
+    A path that a shell or Windows would read in another way is refused: a server would start with
+    an empty folder of that name. But a path that exists is meant as it is written.
     """
     if not isinstance(value, str) or not value or "\0" in value:
         raise ValueError("a path (relative to this file)")
@@ -186,7 +186,7 @@ class WebhookSettings(Section):
 
 
 class Notify(Section):
-    """Who is told of trouble that lasts."""
+    """The channels by which a server tells of trouble that lasts."""
 
     after_s: Annotated[float, _duration(0, 86400), Field(alias="after")] = 120.0
     advice: bool = True
@@ -196,7 +196,7 @@ class Notify(Section):
 
 
 class Log(Section):
-    """What a server writes to its log, and how."""
+    """The format and the level of a server's log."""
 
     format: Literal["json", "text"] = "json"
     level: Literal["debug", "info", "warning", "error"] = "info"

@@ -1,4 +1,4 @@
-"""Loads the certificates with which a server proves who it is, and says what is wrong with one.
+"""Loads the certificates with which a server proves its identity, and describes their faults.
 
 The files are PEM text, as people save it. OpenSSL reads a file once, when a TLS context is made: a
 renewed one needs a new context, which counts for the connections that are made from then on.

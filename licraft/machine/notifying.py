@@ -191,7 +191,7 @@ class Program:
 
 
 def described(channel: Channel) -> tuple[str, str]:
-    """The kind of a channel and whom it tells, without its secrets."""
+    """The kind of a channel and its destination, without its secrets."""
     if isinstance(channel, Mail):
         return "mail", ", ".join(channel.to)
     if isinstance(channel, Webhook):

@@ -1,5 +1,5 @@
 """The bodies of the HTTP API by which people and programs watch a pool.
 
-`events` has what happens, `history` the use of the last hours, `check` whether seats could be had
-now. They import `wire` alone. Begin reading at `events.PoolEvent`.
+`events` has the stream of events, `history` the use of the last hours, `check` whether seats could
+be had now. They import `wire` alone. Begin reading at `events.PoolEvent`.
 """

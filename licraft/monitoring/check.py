@@ -11,9 +11,9 @@ class Check(Struct):
     """`GET /v1/features/F/check`: whether seats would be granted now, and if not, why.
 
     `unused` is the most that one checkout would get now. `reason` is the code of the problem that a
-    checkout would get, `help` what would help now. `holders` have the seats, the longest first, at
-    most 100. `place` is that in the queue of who would wait now, and `usual` for how many seconds
-    people have waited of late.
+    checkout would get, `help` its remedy for now. `holders` have the seats, the longest first, at
+    most 100. `place` is the place in the queue that a new request would get, and `usual` for how
+    many seconds people have waited of late.
     """
 
     feature: str

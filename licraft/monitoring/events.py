@@ -13,9 +13,9 @@ LINGERING = "lingering."
 
 
 class EventKind(str, Enum):
-    """What has happened: kinds are added, never renamed.
+    """The kind of an event: kinds are added, never renamed.
 
-    `docs/http.rst` has them all, and `RARE` in `licraft/web/stream.js` those that the page
+    `docs/http.rst` has them all, and `RARE` in `licraft/web/stream.js` the kinds that the page
     still shows when there are many. A release that does not know a kind reads it as OTHER.
     """
 

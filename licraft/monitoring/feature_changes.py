@@ -8,7 +8,7 @@ from licraft.wire import FeatureView
 
 
 class FeatureChanges(Struct):
-    """`GET /v1/feature-changes`: the features that are new or changed, and those that are `gone`.
+    """`GET /v1/feature-changes`: the features that are new, changed or `gone`.
 
     If the answer is `whole`, it has all features, and replaces the reader's list. The reader sends
     `cursor` with its next request.

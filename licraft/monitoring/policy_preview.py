@@ -1,4 +1,4 @@
-"""The effect that a policy would have on those who have seats now."""
+"""The effect that a policy would have on the present holders of seats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who waits for seats in the whole pool, in the order in which they are served."""
+"""The requests that wait for seats in the whole pool, in the order in which they are served."""
 
 from __future__ import annotations
 
@@ -24,10 +24,11 @@ class QueuedView(Struct, omit_defaults=True):
 
 
 class QueueList(Struct):
-    """`GET /v1/queue`: the first 1,000 of those who wait.
+    """`GET /v1/queue`: the first 1,000 requests that wait.
 
     `usual` says how many seconds people have waited of late, by feature: half of them waited for
-    less. A feature that nobody waited for is left out. What waits at a `silent` server is missing.
+    less. A feature that nobody waited for is left out. The requests at a `silent` server are
+    missing.
     """
 
     waiting: list[QueuedView]

@@ -8,8 +8,8 @@ from msgspec import Struct
 class RuleView(Struct, omit_defaults=True):
     """A rule in one line, as `text`; it is for the `people`, as the policy names them.
 
-    A limit for all together and a reservation have a number of seats in use, `held`. Of those that
-    a reservation keeps, `idle` are not in use, and nobody else gets them.
+    A limit for all together and a reservation have a number of seats in use, `held`. Of the seats
+    that a reservation keeps, `idle` are not in use, and nobody else gets them.
     """
 
     line: int

@@ -205,7 +205,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         self._certificate, self._authorities = certificate, authorities
         self._certificate_ends_s, self.authority_ends_s = ends_s
 
-    # What it knows of the others.
+    # Its knowledge of the other servers.
 
     @property
     def secure(self) -> bool:
@@ -265,7 +265,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             log.info("%s can be reached at %s, it says", server, address)
 
     def _follow_addresses(self) -> None:
-        """Dial the servers that are new in the list, and turn away those that are gone."""
+        """Dial the servers that are new in the list, and turn away the servers that left it."""
         if not self._started or self._stopping:
             return
         others = self._addresses.others
@@ -296,7 +296,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             connection.tell_members(self._addresses.index, self._addresses.entries)
             self.on_activity()
 
-    # What PySyncObj uses (pysyncobj.transport.Transport).
+    # The calls for PySyncObj (pysyncobj.transport.Transport).
 
     def send(self, node: Node, message: Message) -> bool:
         """Keep a Raft message for the end of this turn; returns whether the peer is connected."""
@@ -316,7 +316,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         for connection in [*self._connections.values(), *self._strangers]:
             connection.close("this server stops")
 
-    # What the engine uses.
+    # The calls for the engine.
 
     async def ask(self, server: str, body: bytes, timeout_s: float) -> bytes:
         """Ask another server's handler; raises PeerUnreachable, or ValueError if too large."""
@@ -369,7 +369,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         connection = self._connections.get(server)
         return connection.unsent_bytes if connection is not None else 0
 
-    # What its connections tell it.
+    # The callbacks of its connections.
 
     def connection_opened(self, connection: PeerConnection) -> None:
         """Register a connection without a hello; close the oldest such one if there are too many.
@@ -494,7 +494,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             del self._outdated[connection]
 
     async def _check_if_alone(self) -> None:
-        """While no server is connected, check those that should dial: they may refuse this one.
+        """While alone, check the servers that should dial this one: they may refuse it.
 
         The others do not dial a server that was removed, so it would never hear why.
         """
@@ -521,7 +521,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         while True:
             await asyncio.sleep(until_next(PING_S))
             now = self.clock()
-            # A process that was held up has read nothing, whatever the peers have sent.
+            # A process that was held up has read nothing, even if the peers have sent messages.
             held_up_s = max(0.0, now - woken_at - 2 * PING_S)
             woken_at = now
             for connection in list(self._connections.values()):

@@ -1,1 +1,1 @@
-"""What several commands need: the options that name a pool, tables, messages and files."""
+"""Code that commands share: the options that name a pool, tables, messages and files."""

@@ -2,7 +2,7 @@
 
 `licraft exec` holds the seats. It forks the attendant, which runs the command:
 
-    licraft exec  -->  attendant  -->  command  -->  what the command has started
+    licraft exec  -->  attendant  -->  command  -->  the command's descendants
 
 Between the first two is a pipe: for the task once there are seats, for the signals that `licraft
 exec` gets, and for the order to end the command. If `licraft exec` is killed, the pipe closes, and
@@ -36,7 +36,7 @@ NOT_EXECUTABLE, NOT_FOUND = 126, 127
 END = b"\0"
 """The order to end the command; any other byte is the number of a signal."""
 NAME_AFTER_S = 2.0
-"""What runs on for longer than this when the command has ended is named."""
+"""A process that outlives the command by more than this time is named in a message."""
 SENT_S = 0.1
 """A sender has signalled several processes, one after the other, within this time."""
 REPORTED_S = 5.0
@@ -63,7 +63,7 @@ _PR_SET_PDEATHSIG = 1  # linux/prctl.h
 
 
 class Task:
-    """What an attendant has to know of its command."""
+    """An attendant's settings for the end of its command."""
 
     def __init__(self, grace_s: float, last_grace_s: float, leave_daemons: bool) -> None:
         self.grace_s = grace_s
@@ -71,7 +71,7 @@ class Task:
         self.last_grace_s = last_grace_s
         """The same when `licraft exec` was killed: nobody renews the seats then."""
         self.leave_daemons = leave_daemons
-        """Whether what still runs when the command has ended is left alone."""
+        """Whether processes that outlive the command are left alone."""
 
 
 def start(command: Sequence[str], mask: Iterable[int]) -> tuple[int, BinaryIO]:
@@ -213,7 +213,7 @@ def _pass_on(number: int, to_group: bool, tree: ProcessTree) -> None:
     if tree.root is not None:
         tree.signal_command(number, spare_group=to_group)
     elif number in (signal.SIGINT, signal.SIGQUIT):
-        # Shells have what they start in the background ignore the keys of a terminal.
+        # Shells make their background jobs ignore the keys of a terminal.
         tree.signal(signal.SIGTERM)
     else:
         tree.signal(number, spare_group=to_group)

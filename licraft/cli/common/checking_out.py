@@ -29,7 +29,7 @@ def check_out(
     grace_s: float = 0.0,
     id: str | None = None,
 ) -> Seat:
-    """Check out seats, and tell people what they wait for and when the license ends."""
+    """Check out seats; tell the user about a wait for them, and when the license ends."""
     on_waiting = say_place if wait_s and at_terminal() else None
     if on_waiting:
         say(f"waiting up to {shown_duration(wait_s)} for seats of {feature}")

@@ -65,7 +65,7 @@ def urls_of(servers: tuple[str, ...]) -> tuple[str, ...]:
 
         with suppress(ValueError):
             return tuple(dict.fromkeys(str(url(part)) for part in parts))
-    # The client knows other forms too, and says what is wrong. To load it takes long.
+    # The client knows other forms too, and explains a faulty address. To load it takes long.
     from licraft.client import server_urls
 
     return server_urls(text)

@@ -88,7 +88,7 @@ class CommandSeat:
             return
         from licraft.cli.common.checking_out import check_out, explained
 
-        # Who waits gets no answer at once, also from a server that works.
+        # A request that waits for seats gets no answer at once, also from a server that works.
         is_silent = self._reply is not None and not (self._reply.status or wait_s)
         client = self._own_client(self._pool.urls[0] if is_silent else "")
         if self._reply is not None and not wait_s:
@@ -194,7 +194,7 @@ def _booking() -> dict[str, str]:
 
 
 def _granted(reply: Reply, wish: dict[str, Any]) -> dict[str, Any]:
-    """The checkout that a server has granted; empty if it is not what was asked for."""
+    """The checkout that a server has granted; empty if it is incomplete or not as requested."""
     facts = reply.facts
     fits = all(facts.get(name) == wish[name] for name in ("feature", "count"))
     named = all(isinstance(facts.get(name), str) for name in ("id", "token", "server"))

@@ -21,7 +21,7 @@ _PLAIN = re.compile(r"\w[\w.+-]*", re.ASCII)
 """Names that mean nothing else to a shell, which types them as they are."""
 
 _ASKED = {"feature": "feature", "name": "server", "server": "server"}
-"""Arguments and options that are completed, and what each names."""
+"""Arguments and options that are completed, each with the kind of name that it takes."""
 
 _pool = pool_options(lambda pool: pool)
 
@@ -49,7 +49,7 @@ class PoolName(click.types.StringParamType):
     def shell_complete(
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:
-        """The names that begin with what is typed; none if the pool does not answer at once."""
+        """The names that begin with the typed text; none if the pool does not answer at once."""
         # A look-up of a host name cannot be ended, but this process can.
         signal.signal(signal.SIGALRM, lambda *_: os._exit(0))
         signal.setitimer(signal.ITIMER_REAL, PATIENCE_S)

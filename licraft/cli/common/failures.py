@@ -80,7 +80,7 @@ def exit_status(error: BaseException) -> int | None:
 
 
 def end_with(error: BaseException) -> NoReturn:
-    """End the program: print what has failed, and exit with its status; raise a bug."""
+    """End the program: print the failure, and exit with its status; raise a bug."""
     status = exit_status(error)
     if status is None:
         raise error
@@ -89,7 +89,7 @@ def end_with(error: BaseException) -> NoReturn:
 
 
 def explain(error: BaseException) -> None:
-    """Print on standard error what has failed and what to do; one line for each problem."""
+    """Print the failure and its remedy on standard error; one line for each problem."""
     if isinstance(error, KeyboardInterrupt | click.Abort):
         say("interrupted")
     elif isinstance(error, _NO_ARGUMENTS):

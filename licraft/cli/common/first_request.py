@@ -33,9 +33,9 @@ _MAX_BYTES = 16 * 1024 * 1024
 
 
 class Reply:
-    """What the first server has answered to a request that was sent at `sent_at`.
+    """The first server's answer to a request that was sent at `sent_at`.
 
-    `status` is 0 if it has not answered; it may have done what was asked.
+    `status` is 0 if it has not answered; it may have executed the request.
     """
 
     def __init__(self, url: str, sent_at: float, status: int = 0, body: bytes = b"") -> None:
@@ -93,7 +93,7 @@ def ask(
 
 
 def view(pool: PoolOptions, path: str, kind: type[T]) -> T | None:
-    """What the first server shows at `path`, read as `kind`; None if it has another answer."""
+    """The first server's document at `path`, read as `kind`; None if it has another answer."""
     import msgspec
 
     reply = ask(pool, "GET", path)
@@ -103,7 +103,7 @@ def view(pool: PoolOptions, path: str, kind: type[T]) -> T | None:
 
 
 def this_program() -> dict[str, Any]:
-    """What administrators see of this program, as the client tells it (`wire.ClientInfo`)."""
+    """This program's description for administrators, as the client sends it (`wire.ClientInfo`)."""
     return {"id": os.urandom(16).hex(), **introduction()}
 
 

@@ -24,7 +24,7 @@ def kept(feature: FeatureView) -> int:
 
 
 def trouble(pool: PoolView) -> list[str]:
-    """What an administrator should look at: the lines of the server, a missing leader, servers."""
+    """The pool's trouble: the lines of the server, a missing leader, servers that are not up."""
     found = list(pool.trouble)
     if pool.leader is None:
         found.append("no leader: seats cannot move between servers until one is elected")

@@ -151,7 +151,7 @@ class _Job:
         return status
 
     def _status(self) -> int | None:
-        """The exit status of the command; None while it, or what it has started, runs."""
+        """The exit status of the command; None while it, or a process that it has started, runs."""
         found, _ = self._processes.collect()
         if found is None:
             return None

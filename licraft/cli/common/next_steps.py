@@ -15,7 +15,7 @@ from licraft.configuration.pool_files import PlannedServer
 from licraft.configuration.pool_folder import LOGIN
 
 Step = tuple[str, Sequence[str]]
-"""What to do, in a sentence, and the commands that do it."""
+"""An instruction in one sentence, and the commands that carry it out."""
 
 
 def print_steps(steps: Iterable[Step]) -> None:

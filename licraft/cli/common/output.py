@@ -1,4 +1,4 @@
-"""What people and scripts see: tables, JSON and messages.
+"""Output for people and scripts: tables, JSON and messages.
 
 Results go to standard output, everything else to standard error.
 """

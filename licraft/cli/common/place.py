@@ -7,7 +7,7 @@ from licraft.values import shown_duration
 
 
 def say_place(place: int, usual_s: float | None) -> None:
-    """Tell who waits at a terminal."""
+    """Tell the user at a terminal the place in the queue."""
     say(place_text(place, usual_s))
 
 

@@ -77,7 +77,7 @@ class ProcessTree:
             self._signal([(self.root, 0)], number, spare_group)
 
     def stop(self) -> None:
-        """Stop every process that runs, also those that start meanwhile."""
+        """Stop every process that runs, also a process that starts meanwhile."""
         told: set[_Process] = set()
         while running := [p for p in self._members() if p not in told and _runs(p[0])]:
             for process in running:
@@ -94,7 +94,7 @@ class ProcessTree:
                 return  # What runs as another user may start more for ever.
 
     def go_on(self) -> None:
-        """Let go on what `stop` has stopped: children first, so that no shell sees them stopped."""
+        """Resume the processes after `stop`: children first, so that no shell sees them stopped."""
         self._signal(reversed(self._stopped), signal.SIGCONT)
         self._stopped.clear()
 
@@ -205,7 +205,7 @@ def _name(pid: int) -> str:
 
 
 def _stat(pid: int) -> list[str]:
-    """What proc(5) says of a process after its name, from its state on; nothing if it has ended."""
+    """The fields of a process's `stat` in proc(5), from its state on; none if it has ended."""
     try:
         stat = _read(f"/proc/{pid}/stat")
     except OSError:

@@ -58,7 +58,7 @@ def start(
 
 
 def end_all(servers: Sequence[ServerProcess], patience_s: float) -> list[str]:
-    """End all servers; returns the names of those that were killed after `patience_s`."""
+    """End all servers; returns the names of the servers that were killed after `patience_s`."""
     for server in servers:
         if server.process.poll() is None:
             server.process.terminate()
@@ -85,7 +85,7 @@ def outcome(returncode: int) -> str:
 
 
 def _dies_with_parent() -> Callable[[], None] | None:
-    """What a child runs before the server: it asks the kernel to kill it when its parent ends."""
+    """A function for a child, before the server runs: have the kernel kill it with its parent."""
     if sys.platform != "linux":
         return None
     # Loaded by the parent: between fork and exec a child should do as little as it can.

@@ -1,4 +1,4 @@
-"""What commands need that run without a person: the machine's access token, reliable figures."""
+"""For commands that run without a person: the machine's access token, reliable figures."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def with_token(pool: PoolOptions) -> PoolOptions:
 def led(pool: PoolOptions, timeout_s: float = 5.0) -> Iterator[tuple[Client, PoolView]]:
     """A client of the pool, and the pool as seen by a server that is in touch with the leader.
 
-    Raises PoolUnavailable if there is none: what a server knows that is cut off may be old.
+    Raises PoolUnavailable if there is none: a server that is cut off may have old figures.
     """
     from licraft.client import Client
 
@@ -63,7 +63,7 @@ def led(pool: PoolOptions, timeout_s: float = 5.0) -> Iterator[tuple[Client, Poo
 
 
 def every_pool(servers: PoolOptions, timeout_s: float = 5.0) -> Iterator[tuple[Client, PoolView]]:
-    """What `led` gives, for each pool that has some of the servers; use it before the next one.
+    """The client and view of `led` for each pool among the servers; use them before the next.
 
     Raises PoolUnavailable if a pool has no leader, or no server answers at all.
     """

@@ -30,10 +30,11 @@ _TRIED = 100
 
 @dataclass(frozen=True, slots=True)
 class UsageLogs:
-    """Logs of one pool, and what is known beside them.
+    """Logs of one pool, with its present checkouts and seats.
 
     `begin` and `end` are the times of which they tell. `held` are the checkouts that the pool
-    knows, `seats` the seats in service by feature, and `licensed` those that the license grants.
+    knows, `seats` the seats in service by feature, and `licensed` the seats that the license
+    grants.
     """
 
     begin: datetime

@@ -45,7 +45,7 @@ def watch_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 class _Page(io.StringIO):
-    """Takes what a command prints for a terminal."""
+    """Collects a command's output, and poses as a terminal."""
 
     def isatty(self) -> bool:
         return True
