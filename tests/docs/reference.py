@@ -1,7 +1,7 @@
 """Compares the pages for look-up with what exists: each function here returns what is wrong.
 
 A page is read as text. A *literal* stands between double backquotes, a *first column* is that of a
-simple table or of a `list-table`. This is how the pages have to look:
+simple table. This is how the pages have to look:
 
 `client.rst`
     Each function, and each class that programs make, with all its arguments as Python has them:
@@ -14,9 +14,10 @@ simple table or of a `list-table`. This is how the pages have to look:
     Each key in a first column with the head `Key`, with its section, as `api.listen`; each variable
     anywhere.
 `commands.rst`
-    Each command in a title or a first column, as `licraft license install FILE`, and below it its
-    options in a first column, as `--wait S`. Options that stand before the first command belong to
-    many of them. A table with the head `Status` has the exit statuses.
+    Each command in a first column with the head `Command`, as `licraft license install FILE`.
+    `--help` explains the options. Each option on the page has to exist; in a paragraph that begins
+    with a command, at a command that the paragraph names. A table with the head `Status` has the
+    exit statuses.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ import itertools
 import re
 from collections.abc import Iterable, Iterator
 
+import click
 from released import commands, configuration, http_api, modules
 
 _LITERAL = re.compile(r"``(.+?)``", re.DOTALL)
@@ -106,32 +108,48 @@ def of_configuration(page: str) -> list[str]:
 
 
 def of_commands(page: str) -> list[str]:
-    """Commands, their options and the exit statuses."""
+    """Commands, the options that the page names, and the exit statuses."""
     today = commands.describe()
     statuses = {str(entry["status"]) for entry in today.pop("exit statuses").values()}
-    groups = {name.rpartition(" ")[0] for name in today}
-    listed: dict[str, set[str]] = {"": set()}
-    told, command = set(), ""
+    names = today.keys() - {name.rpartition(" ")[0] for name in today}
+    told, listed = set(), set()
     for head, cells in entries(page):
-        told |= {*cells[0].split()} if head == "Status" else set()
-        for text in literals(cells[0]):
-            if text.startswith("licraft "):
-                command = _longest(text, today.keys() - groups) or text
-                listed.setdefault(command, set())
-            elif text.startswith("-"):
-                listed[command].add(text.partition(" ")[0])
-    wrong = [f"the exit status {status} is in no table" for status in sorted(statuses - told)]
-    wrong += _differences(listed.keys() - {""}, today.keys() - groups)
-    for name in listed.keys() & today.keys():
-        options = [{*names.split(", ")} for names in today[name] if names.startswith("-")]
-        known = set().union(*options) | {entry.get("off", "") for entry in today[name].values()}
-        wrong += [
-            f"{name} {max(spelled, key=len)} is not below it"
-            for spelled in options
-            if not spelled & (listed[name] | listed[""] | {"--help"})
-        ]
-        wrong += [f"{name} {option} does not exist" for option in sorted(listed[name] - known)]
-    return wrong
+        if head == "Status":
+            told |= {*cells[0].split()}
+        if head == "Command":
+            listed |= {_longest(text, names) or text for text in literals(cells[0])}
+    return [
+        *(f"the exit status {status} is in no table" for status in sorted(statuses - told)),
+        *_differences(listed, names),
+        *(fault for part in re.split(r"\n\n+(?=\S)", page) for fault in _unknown(part, today)),
+    ]
+
+
+def _unknown(paragraph: str, today: commands.Manifest) -> Iterator[str]:
+    """The options in a paragraph, and in the indented text below it, that do not exist."""
+    texts = [text for text in literals(paragraph) if text.startswith(("licraft ", "-"))]
+    named = [_longest(text, today.keys() - {"licraft"}) for text in texts]
+    subject = named[0] if paragraph.startswith("``licraft ") else ""
+    known = {
+        option
+        for command in (filter(None, named) if subject else today)
+        for spellings, entry in today[command].items()
+        for option in [*spellings.split(", "), entry.get("off")]
+    }
+    for option in re.findall(r"(?<!\S)--?[a-zA-Z][\w-]*", " ".join(texts)):
+        if option not in known:
+            yield f"{subject or 'licraft'} {option} does not exist"
+
+
+def without_help(command: click.Command, path: str = "licraft") -> Iterator[str]:
+    """The options of a command, and of all below it, that `--help` shows without a text."""
+    for option in command.params:
+        if isinstance(option, click.Option) and not (option.help or option.hidden):
+            yield f"{path} {option.opts[-1]}"
+    if isinstance(command, click.Group):
+        context = click.Context(command)
+        for name in command.list_commands(context):
+            yield from without_help(command.get_command(context, name), f"{path} {name}")
 
 
 def _longest(text: str, names: Iterable[str]) -> str:
@@ -145,7 +163,7 @@ def literals(text: str) -> list[str]:
 
 
 def entries(page: str) -> Iterator[tuple[str, list[str]]]:
-    """The head of the table and the cells of each line; titles and `list-table` items as well."""
+    """The head of the table and the cells of each line."""
     lines = [*page.splitlines(), ""]
     head, columns = "", []
     for line, below in itertools.pairwise(lines):
@@ -157,10 +175,6 @@ def entries(page: str) -> Iterator[tuple[str, list[str]]]:
             cells = [line[a:b].strip() for a, b in zip(columns, ends, strict=True)]
             head = head or cells[0]
             yield head, cells
-        elif item := re.match(r" *\* - (.*)", line):
-            yield "", [item[1]]
-        elif re.fullmatch(r"([=~^-])\1+", below) and line.strip():
-            yield "", [line]
 
 
 def _differences(listed: Iterable[str], exist: Iterable[str]) -> list[str]:

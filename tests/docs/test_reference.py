@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+import click
 import pytest
 
 from docs import reference
+from licraft.cli.main import cli
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
 COMPARE = {
@@ -36,18 +38,12 @@ Status  Means
 70 130
 ======  ====
 
-=====================  ======
-Option                 Means
-=====================  ======
-``--server URL``       a server
-``--ca FILE``
-``--token T``
-``--token-file FILE``
-``--json``             JSON
-``--watch``            again
-=====================  ======
+==================  ====
+Command             Does
+==================  ====
+``licraft status``  look
+==================  ====
 
-* - ``licraft status``
 """
 
 
@@ -99,12 +95,26 @@ def test_what_a_page_lacks_is_told(
     ("more", "found"),
     [
         ("", ""),
-        ("``licraft features [FEATURE]``\n---\n", "licraft features --match is not below it"),
-        ("* - ``--wait S``", "licraft status --wait does not exist"),
-        ("* - ``licraft stats``", "licraft stats does not exist"),
+        ("``licraft features``\n    ``--match P``\n\nElsewhere ``--no-wait``", ""),
+        (
+            "``licraft status``\n    Look.\n\n    ``--wait S``",
+            "licraft status --wait does not exist",
+        ),
+        ("Give ``--wiat S``.", "licraft --wiat does not exist"),
+        ("=======  =\nCommand  A\n=======  =\n``top``\n=======  =\n", "top does not exist"),
     ],
 )
 def test_what_the_page_of_commands_lacks_is_told(more: str, found: str) -> None:
     told = reference.of_commands(COMMANDS + more)
     assert "licraft exec is not on the page" in told
     assert [line for line in told if "is not on the page" not in line][:1] == [found][: bool(found)]
+
+
+def test_each_option_has_a_help_text() -> None:
+    assert [*reference.without_help(cli)] == []
+
+
+def test_an_option_without_a_help_text_is_told() -> None:
+    options = [click.Option(["--bare"]), click.Option(["--told"], help="A text.")]
+    group = click.Group(commands=[click.Command("try", params=options)])
+    assert [*reference.without_help(group)] == ["licraft try --bare"]
