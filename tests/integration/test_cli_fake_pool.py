@@ -104,6 +104,13 @@ POOL: Body = {
     "version": "1",
     "pool_key": "a2V5",
     "clock": "2026-12-21T12:00:00Z",
+    "ttl": 60.0,
+    "shown_as": "",
+    "advice": [],
+    "contact": "",
+    "contacts": {},
+    "public": False,
+    "public_names": False,
 }
 LICENSE: Body = {"sequence": 7, "text": "pool: acme\n", "codes": []}
 HOLDER: Body = {

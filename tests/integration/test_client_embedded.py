@@ -392,13 +392,14 @@ def test_a_forgotten_client_gives_its_seats_back_though_functions_refer_to_it(po
         gc.collect()
         await asyncio.to_thread(eventually, lambda: not in_use(pool))
 
-    def run():
+    def run(warned):
         asyncio.run(service()) if kind == "async" else plain()
         gc.collect()
         eventually(lambda: not in_use(pool))
+        eventually(lambda: any("never closed" in str(each.message) for each in warned))
 
-    with pytest.warns(ResourceWarning, match="never closed"):
-        run()
+    with pytest.warns(ResourceWarning, match="never closed") as warned:
+        run(warned)
 
 
 # Programs with a window, and with plugins

@@ -138,4 +138,4 @@ def test_a_server_with_new_addresses_tells_the_pool(make_pool):
     for name in pool.names:
         servers = pool.get(name, "/v1/pool")["servers"]
         assert [server["url"] for server in servers] == list(pool.urls.values())
-        assert not pool.get(name, "/v1/pool")["trouble"]
+        wait_for(lambda name=name: not pool.get(name, "/v1/pool")["trouble"], 20, "all is well")

@@ -30,10 +30,10 @@ async def next_grant_s(pool, at):
     raise AssertionError("the seat never came back")
 
 
-@pytest.mark.parametrize("ttls_s", [(12.0,), (300.0, 12.0), (30.0, 12.0), (12.0, 20.0)])
+@pytest.mark.parametrize("ttls_s", [(12.0,), (100.0, 12.0), (30.0, 12.0), (12.0, 20.0)])
 @pytest.mark.parametrize("fate", ["runs", "is lost", "loses power", "is restarted", "new leader"])
 async def test_a_silent_holder_keeps_its_seat_for_the_ttl_that_it_was_told(ttls_s, fate):
-    async with InProcessPool(3) as pool:
+    async with InProcessPool(3, tick_s=0.2) as pool:
         await pool.install({"cad": 1})
         seat, relied_s = await take(pool, "gamma")
         for ttl_s in ttls_s:

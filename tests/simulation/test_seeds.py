@@ -30,6 +30,7 @@ FOUND = (
     (45, "emptying"),
     (720094, ""),
     (3090, ""),
+    (3108, ""),
 )
 """Seeds that broke something once, with their scenarios: they are mended, and stay so."""
 

@@ -7,9 +7,11 @@ failure, and keeps what it found. Chosen by HYPOTHESIS_PROFILE or, before that, 
 """
 
 import os
+from unittest import mock
 
 from hypothesis import Phase, seed, settings
 from hypothesis.database import DirectoryBasedExampleDatabase
+from hypothesis.internal.conjecture import providers
 from hypothesis.stateful import RuleBasedStateMachine, run_state_machine_as_test
 
 EXAMPLES = {"dev": 25, "ci": 100, "nightly": 3000}
@@ -70,8 +72,10 @@ def notices(machine: type[RuleBasedStateMachine], begin: int | None = None) -> b
     )
     if begin is not None:
         machine = seed(begin)(type(machine.__name__, (machine,), {}))
-    try:
-        run_state_machine_as_test(machine, settings=tried)
-    except Exception:  # noqa: BLE001  # Whatever a fault does to the product is a failure.
-        return True
+    # Hypothesis also draws the constants of all loaded modules: other tests would change the run.
+    with mock.patch.object(providers, "_get_local_constants", return_value=providers.Constants()):
+        try:
+            run_state_machine_as_test(machine, settings=tried)
+        except Exception:  # noqa: BLE001  # Whatever a fault does to the product is a failure.
+            return True
     return False

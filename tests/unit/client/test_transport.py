@@ -251,7 +251,8 @@ def test_importing_the_client_loads_nothing_of_the_server():
     assert "licraft.client" in loaded
     rooms = {name.split(".")[1] for name in loaded if name.startswith("licraft.")}
     rooms_of_clients = {"client", "clock", "errors", "machine", "monitoring", "values", "wire"}
-    assert rooms == {*rooms_of_clients, "boottime", "introduction", "offline", "proof_texts"}
+    small = {"boottime", "introduction", "pool_bodies", "proof_texts", "texts"}
+    assert rooms == {*rooms_of_clients, *small, "offline"}
     # A program whose machine has no offline seat needs only to look whether it has one.
     assert [name for name in loaded if name.startswith("licraft.offline.")] == [
         "licraft.offline.folder"

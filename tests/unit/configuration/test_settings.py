@@ -75,7 +75,13 @@ def test_the_least_configuration_has_the_defaults_of_the_contract():
         "expiry_grace_s": 604_800.0,
         "usage_keep_s": None,
         "usage_names": True,
-        "notify": {"after_s": 120.0, "mail": None, "webhook": None, "command": None},
+        "notify": {
+            "after_s": 120.0,
+            "advice": True,
+            "mail": None,
+            "webhook": None,
+            "command": None,
+        },
         "log": {"format": "json", "level": "info"},
     }
     assert settings().own == settings().servers[0]
@@ -151,6 +157,7 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
         "usage_names": False,
         "notify": {
             "after_s": 300.0,
+            "advice": True,
             "mail": {
                 "to": ["ann@example.com"],
                 "sender": "pool@example.com",

@@ -35,4 +35,5 @@ def test_importing_it_loads_nothing_of_a_server_a_client_or_the_command_line():
     assert loaded & heavy == set()
     rooms = {name.split(".")[1] for name in loaded if name.startswith("licraft.")}
     readers = {"texts", "values", "yaml_text"}
-    assert rooms == {"core", "errors", "licensing", "proof_texts", "vendor", "wire"} | readers
+    bodies = {"pool_bodies", "proof_texts", "wire"}
+    assert rooms == {"core", "errors", "licensing", "vendor"} | bodies | readers
