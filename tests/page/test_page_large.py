@@ -3,7 +3,7 @@
 import time
 
 import pytest
-from support.processes import ServerPool
+from support.processes import ServerPool, wait_for
 
 from page.browser import missing
 from page.pages import FIELD, headline, press
@@ -53,6 +53,7 @@ def pool(tmp_path_factory):
             host = "node" if feature == "cad" else "ws"
             client = {"user": f"user{at:05}", "host": f"{host}{at}"}
             assert servers.checkout("alpha", feature, wait=10, client=client).status == 201
+        wait_for(lambda: servers.get("alpha", "/v1/history")["features"], 90, "a minute has passed")
         yield servers
     finally:
         servers.close()
