@@ -6,6 +6,7 @@ Nobody waits long for them, and nothing is said if there are none.
 from __future__ import annotations
 
 import contextlib
+import importlib
 import os
 import re
 import signal
@@ -50,6 +51,7 @@ class PoolName(click.types.StringParamType):
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:
         """The names that begin with the typed text; none if the pool does not answer at once."""
+        importlib.import_module("licraft.client")  # The time for this is not the pool's.
         # A look-up of a host name cannot be ended, but this process can.
         signal.signal(signal.SIGALRM, lambda *_: os._exit(0))
         signal.setitimer(signal.ITIMER_REAL, PATIENCE_S)
