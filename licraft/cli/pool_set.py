@@ -40,7 +40,7 @@ def set_pool(
     feature: str | None,
     public: str | None,
 ) -> None:
-    """Change ttl, name, whom to ask, or what is public (administrator).
+    """Change ttl, name, contacts or the public view (administrator).
 
     Programs get a new ttl with their next heartbeat, and keep their seats. With a long one they
     outlast a reboot of all servers; but the seats of a crashed program, and new seats after a loss
