@@ -160,9 +160,9 @@ def test_daemons_may_be_left_alone(pool):
 
 @pytest.mark.parametrize("killed", ["the holder", "its only child"])
 def test_all_ends_with_a_killed_holder(pool, killed):
-    program = f"{DAEMON} echo runs $$; exec sleep 1000"
+    program = f"{DAEMON} echo daemon $$; exec sleep 1000"  # Either of the two may speak first.
     with job(pool, f'exec {EXEC} -- sh -c "$PROGRAM"', program) as process:
-        pids = {int(said(process, "runs")), int(said(process, "daemon"))}
+        pids = {int(said(process, "daemon")) for _ in range(2)}
         try:
             (child,) = (pid for pid in processes() if stat_of(pid)[1:2] == [str(process.pid)])
             os.kill(process.pid if killed == "the holder" else child, signal.SIGKILL)
