@@ -11,7 +11,7 @@ MAKEOVERRIDES =
 # Tests that take real time leave the processor to those that compute.
 WORKERS ?= -n 3
 
-.PHONY: demo test test-compiled test-long check docs bench simulate simulate-engine model chaos wheels clean
+.PHONY: demo test test-compiled test-long test-tools check docs bench simulate simulate-engine model chaos wheels clean
 
 demo: .venv/run.stamp
 	@exec $(BIN)/licraft demo $(ARGS)
@@ -38,11 +38,15 @@ build/compiled.stamp: .venv/dev.stamp setup.py $(shell find licraft tests config
 test-long: .venv/dev.stamp
 	@$(BIN)/python -m pytest $(WORKERS) -m long $(ARGS)
 
+# The tests that `make test` runs only after their files have changed. Commit tests/passed.json.
+test-tools: .venv/dev.stamp
+	@HYPOTHESIS_PROFILE=ci $(BIN)/python -m pytest $(WORKERS) --tools $(ARGS)
+
 check: .venv/dev.stamp docs
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy licraft benchmarks
-	$(BIN)/python -m pytest -q tests/architecture
+	$(BIN)/python -m pytest -q $(if $(ONCE),--once=$(abspath $(ONCE))) tests/architecture
 
 # The pages of docs/ as HTML, in build/docs: every warning is an error.
 docs: .venv/docs.stamp

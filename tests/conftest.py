@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 import uvloop
-from support import profiles
+from support import profiles, seldom
 
 from licraft.core import record
 from licraft.testing import run_virtual
@@ -64,11 +64,22 @@ def pytest_addoption(parser):
         metavar="FILE",
         help="leave out the tests that FILE names, and add those that pass",
     )
+    parser.addoption(
+        "--tools",
+        action="store_true",
+        help="run the tests of tests/support/seldom.py alone, and note that they have passed",
+    )
 
 
 def pytest_configure(config):
-    if config.getoption("once") and "PYTEST_XDIST_WORKER" not in os.environ:
+    if "PYTEST_XDIST_WORKER" in os.environ:
+        return
+    if config.getoption("once"):
         config.pluginmanager.register(Passed(config.getoption("once")))
+    if config.getoption("tools"):
+        if config.args_source is config.ArgsSource.ARGS or config.option.keyword:
+            raise pytest.UsageError("--tools runs whole groups: name no tests")
+        config.pluginmanager.register(seldom.Noting(config.rootpath))
 
 
 class Passed:
@@ -86,6 +97,7 @@ class Passed:
             file.writelines(f"{name!r}\n" for name in sorted(self._names))
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
     """Leave out what has passed before, and long tests; or put these last, if they are wanted.
 
@@ -95,13 +107,21 @@ def pytest_collection_modifyitems(config, items):
     once = config.getoption("once")
     passed = once.read_text("utf-8").splitlines() if once and once.exists() else []
     known = frozenset(passed)
-    again = {item for item in items if repr(item.nodeid) in known}
-    config.hook.pytest_deselected(items=[*again])
-    items[:] = [item for item in items if item not in again]
+    left_out = {item for item in items if repr(item.nodeid) in known}
+    asked_for = config.getoption("tools") or config.args_source is config.ArgsSource.ARGS
+    unchanged = set() if asked_for else seldom.unchanged(config.rootpath)
+    for item in items:
+        group = seldom.group_of(item.nodeid)
+        if group in unchanged:
+            item.add_marker("long")
+        elif not group and config.getoption("tools"):
+            left_out.add(item)
+    config.hook.pytest_deselected(items=[*left_out])
+    items[:] = [item for item in items if item not in left_out]
     if config.option.markexpr or any("::" in argument for argument in config.args):
         return
     long = [item for item in items if item.get_closest_marker("long")]
-    items[:] = [item for item in items if item not in set(long)]
+    items[:] = [item for item in items if not item.get_closest_marker("long")]
     if not config.getoption("long"):
         config.hook.pytest_deselected(items=long)
         return

@@ -7,6 +7,7 @@ in a function or behind TYPE_CHECKING counts like any other.
 from __future__ import annotations
 
 import ast
+import functools
 import sys
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
@@ -203,6 +204,7 @@ def faults_of_floor(floor: str, name: str) -> str | None:
     return f"server.{floor} may not import {name}"
 
 
+@functools.cache
 def parsed(path: Path) -> ast.AST:
     return ast.parse(path.read_text(encoding="utf-8"), str(path))
 

@@ -53,7 +53,9 @@ def start(arguments: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
 
 def bury_adopted() -> None:
     """Let adopted processes that have ended go: others may wait for them to vanish."""
-    with _LOCK:
+    with _LOCK, contextlib.suppress(ChildProcessError):
+        if os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
+            return  # No child has ended: reading all of /proc would cost more than the page.
         for pid, (state, parent, session) in _processes().items():
             adopted = parent == os.getpid() and session != os.getsid(0) and pid not in _commands
             if adopted and state == "Z":
