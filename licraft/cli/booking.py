@@ -12,7 +12,7 @@ from licraft.cli.common.checking_out import explained
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, listed, print_json, print_table, say, seats
 from licraft.cli.common.types import Count, Duration, by_name
-from licraft.cli.slurm_jobs import slurm
+from licraft.cli.slurm_jobs import slurm_job
 from licraft.errors import NoSeatsAvailable
 from licraft.values import shown_duration
 
@@ -247,4 +247,4 @@ _COLUMNS: Columns[BookingView] = {
 }
 
 
-booking.add_command(slurm)
+booking.add_command(slurm_job)

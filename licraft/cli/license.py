@@ -1,4 +1,4 @@
-"""`licraft license`: show, check, install and compare license files, and add single codes."""
+"""`licraft license`: request, show, check, install and compare license files, and add codes."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ from licraft.cli.common.output import (
     seats,
 )
 from licraft.cli.common.types import Part
-from licraft.cli.distribution import checked
-from licraft.errors import ClientError, Denied, LicenseError
+from licraft.cli.seats import checked
+from licraft.errors import ClientError, Denied, LicenseError, PoolUnavailable
 from licraft.wire import CodeView
 
 if TYPE_CHECKING:
@@ -59,11 +59,40 @@ _SPARE = ("VENDOR", "REPLACES", "VERSION", "STARTS", "POOL")
 
 @click.group()
 def license() -> None:
-    """Install, show and check license files.
+    """Request, install, show and check license files.
 
     A license file lists license codes, which the software vendor has signed. A pool has one
     license file, and every server keeps a copy.
     """
+
+
+@license.command()
+@pool_options
+def request(pool: PoolOptions) -> None:
+    """Print a request for the vendor to bind licenses to this pool.
+
+    Mail it to your vendor: it has no secrets. License codes that are bound to the pool key
+    count in this pool alone, and programs can check that its servers belong to it.
+
+    \b
+    licraft license request --server http://alpha:7700 > request.txt
+    """
+    with pool.client() as client:
+        seen = client.pool()
+    if not seen.pool_key:
+        raise PoolUnavailable(
+            f"server {seen.server} has not joined its pool yet: ask again in a moment"
+        )
+    name, key = printable(seen.pool), printable(seen.pool_key)
+    pool.print(
+        {"pool": seen.pool, "pool_key": seen.pool_key},
+        "Request for license codes that are bound to this pool\n"
+        f"  pool      {name}\n"
+        f"  pool key  {key}\n"
+        "The vendor makes each code with:\n"
+        f"  licraft vendor code --pool {name} --pool-key={key} --key vendor.key --feature ..."
+        " --count ...",
+    )
 
 
 @license.command()
@@ -104,7 +133,7 @@ def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
 @license.command()
 @click.argument("file", metavar="FILE")
 @click.option(
-    "--key",
+    "--pub",
     "keys",
     metavar="FILE",
     multiple=True,
@@ -114,7 +143,7 @@ def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
 )
 @click.option("--pool", "pool_name", metavar="NAME", help="The pool that will install the file.")
 @click.option(
-    "--pool-key", metavar="KEY", help="The pool's key, as `licraft pool request` prints it."
+    "--pool-key", metavar="KEY", help="The pool's key, as `licraft license request` prints it."
 )
 @as_json_option
 def verify(
@@ -131,7 +160,7 @@ def verify(
     today.
 
     \b
-    licraft license verify acme.lic --key vendor.pub --pool acme
+    licraft license verify acme.lic --pub vendor.pub --pool acme
     """
     from licraft.core.license import code_statuses
     from licraft.licensing.codes import code_view

@@ -19,6 +19,7 @@ import click
 from licraft import __version__
 from licraft.cli.common.failures import OK, end_with
 from licraft.cli.common.messages import show_any_letter
+from licraft.cli.old_names import OLD_COMMANDS, OLD_GROUPS, renamed
 
 GROUPS = {
     "Look at the pool": {
@@ -28,9 +29,8 @@ GROUPS = {
         "why": "Say whether seats could be had now, and if not, why.",
         "free": "Print how many seats could be had now, for scripts.",
         "features": "Show the seats of every feature.",
-        "authorizations": "List the checkouts, with their holders and seats.",
+        "holders": "List the checkouts, with their holders and seats.",
         "queue": "Show who waits for seats, and who is next.",
-        "servers": "List the license servers.",
         "report": "Report on past use, and how many seats are enough.",
         "audit": "Show and verify the record of administrators' changes.",
     },
@@ -40,22 +40,19 @@ GROUPS = {
         "offline": "Take seats along to a machine without a network.",
         "booking": "Book seats for a job before it begins.",
         "ask": "Ask a colleague for a seat.",
-        "checkin": "Revoke checkouts (administrator).",
+        "revoke": "Revoke checkouts (administrator).",
     },
     "Licenses and rules": {
-        "license": "Install, show and check license files.",
+        "license": "Request, install, show and check license files.",
         "policy": "Say who may use which features.",
-        "distribution": "Set how many seats each server should have.",
-        "allocations": "Put licensed seats in service, or retire them.",
-        "borrowing": "Limit how servers borrow seats from each other.",
+        "seats": "Share seats out among the servers, or retire some.",
     },
     "Run a pool": {
         "demo": "Try licraft: run a whole pool on this machine.",
         "init": "Write the files of a new pool.",
         "deploy": "Give the servers their files from the pool's folder.",
         "run": "Run one license server in the foreground.",
-        "server": "Add, drain and remove license servers.",
-        "leader": "Choose the server that leads the pool.",
+        "server": "List, add, drain and remove license servers.",
         "pool": "Change, save and restore a pool, or print its key.",
         "renew": "Renew the pool's certificates, and give them to its servers.",
         "token": "Change an access token, and list the users of the old one.",
@@ -94,9 +91,13 @@ class Commands(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command that is named; suggest one for a mistyped name."""
-        if args[0] not in COMMANDS and (near := get_close_matches(args[0], COMMANDS, 1)):
-            ctx.fail(f"No such command '{args[0]}'. Did you mean '{near[0]}'?")
+        """Find the command that is named, also by an old name; suggest one for a mistyped name."""
+        args, options = renamed(args)
+        ctx.token_normalize_func = lambda word: options.get(word, word)
+        meant = {name: name for name in COMMANDS} | OLD_GROUPS | OLD_COMMANDS
+        mistyped = args[0] not in COMMANDS and not ctx.resilient_parsing
+        if mistyped and (near := get_close_matches(args[0], meant, 1)):
+            ctx.fail(f"No such command '{args[0]}'. Did you mean '{meant[near[0]]}'?")
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

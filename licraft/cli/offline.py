@@ -105,7 +105,7 @@ def renew(pool: PoolOptions, name: str, days: float | None) -> None:
 
 @offline.command("return")
 @click.argument("words", metavar="FEATURE|ID|TEXT", nargs=-1)
-@click.option("--for", "for_other", is_flag=True, help="TEXT is what another machine has printed.")
+@click.option("--text", "for_other", is_flag=True, help="Take in the TEXT of another machine.")
 @click.option("--all", "everything", is_flag=True, help="All that this machine has of the pool.")
 @pool_options
 def give_back(
@@ -119,7 +119,7 @@ def give_back(
     \b
     licraft offline return cad
     licraft offline return --all
-    licraft offline return --for A9E19 R1GT0 DKGMA Y8H78 VS9SX 7P65J MQMDN PZ06
+    licraft offline return --text A9E19 R1GT0 DKGMA Y8H78 VS9SX 7P65J MQMDN PZ06
     """
     if bool(words) is everything or (for_other and everything):
         raise click.UsageError("give a feature, an ID or a text, or --all alone")
@@ -136,7 +136,7 @@ def give_back(
         pool.print({"returned": True}, "given back")
         return None
     pool.print({"text": text}, text)
-    say("the seats are free when `licraft offline return --for` gets this text on another machine")
+    say("the seats are free when `licraft offline return --text` gets this text on another machine")
     return None
 
 
@@ -161,14 +161,16 @@ def _give_all_back(pool: PoolOptions) -> int:
 
 
 @offline.command("list")
-@click.option("--pool", "whole_pool", is_flag=True, help="What is away in the whole pool.")
+@click.option(
+    "--all-machines", "whole_pool", is_flag=True, help="Ask the pool for those of all machines."
+)
 @pool_options
 def show(pool: PoolOptions, whole_pool: bool) -> None:
-    """List the offline seats of this machine, or with --pool of all.
+    """List the offline seats of this machine, or of all.
 
     \b
     licraft offline list
-    licraft offline list --pool
+    licraft offline list --all-machines
     """
     if whole_pool:
         with pool.client() as client:
@@ -188,7 +190,7 @@ def show(pool: PoolOptions, whole_pool: bool) -> None:
     elif here:
         print_table(_HERE, here)
     else:
-        say("this machine has no offline seats; --pool lists those of all machines")
+        say("this machine has no offline seats; --all-machines lists those of the whole pool")
 
 
 @offline.command("write-off")
@@ -198,7 +200,7 @@ def write_off(pool: PoolOptions, id: str) -> None:
     """Free the seats of a machine that is lost (administrator).
 
     They may still be used there until their last day: for so long `licraft status` shows them as
-    seats that may be too many. ID is that of `licraft offline list --pool`.
+    seats that may be too many. ID is that of `licraft offline list --all-machines`.
 
     \b
     licraft offline write-off k3m97qpx --token-file admin.token

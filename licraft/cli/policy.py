@@ -141,8 +141,7 @@ def diff(pool: PoolOptions, file: str) -> None:
 @policy.command("import")
 @click.argument("file", metavar="FILE")
 @click.option(
-    "--from",
-    "product",
+    "--product",
     type=click.Choice(["flexnet", "rlm", "sentinel"]),
     help="The product that the file is for; default: what its lines look like.",
 )
@@ -174,7 +173,7 @@ def import_(file: str, product: str | None, number: int, packages: dict[str, lis
         name = names[product] if product else options_file.guess(text)
         found = options_file.read_options_file(text, name, packages)
         if product is None and (line := options_file.rlm_line(text)):
-            why = f" because of line {line}; if it is one of FlexNet: --from flexnet"
+            why = f" because of line {line}; if it is one of FlexNet: --product flexnet"
     click.echo(found.policy(number, shown(file)), nl=False)
     click.echo(f"{printable(shown(file))} is read as a file of {found.product}{why}", err=True)
     for told in found.lines:

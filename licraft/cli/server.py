@@ -1,4 +1,7 @@
-"""`licraft server`: an administrator adds, drains and removes license servers of a running pool."""
+"""`licraft server`: list, add, drain and remove the license servers of a running pool.
+
+The modules for a pool's files take long to load: only the commands that need them import them.
+"""
 
 from __future__ import annotations
 
@@ -14,31 +17,25 @@ import click
 
 from licraft.cli.common.consent import ask_at_terminal, yes_option
 from licraft.cli.common.failures import DENIED
-from licraft.cli.common.next_steps import Step, path, print_steps, program, start_servers
 from licraft.cli.common.options import PoolOptions, pool_options, read_token
 from licraft.cli.common.output import print_json, printable, say
 from licraft.cli.common.types import Duration
-from licraft.configuration.pool_files import (
-    ListedServer,
-    PlannedServer,
-    parse_server,
-    write_https,
-    write_joining,
-)
-from licraft.configuration.pool_folder import REMOVED, put_aside
+from licraft.cli.server_list import list_servers
 from licraft.errors import PoolUnavailable
 from licraft.wire import ServerAnswer, ServerView
 
 if TYPE_CHECKING:
+    from licraft.cli.common.next_steps import Step
     from licraft.client import Client
+    from licraft.configuration.pool_files import PlannedServer
 
 _LOOK_S = 0.5
 _NAMED_HOLDERS = 5
 
 
-@click.group()
+@click.group(commands=[list_servers])
 def server() -> None:
-    """Add, drain and remove license servers."""
+    """List, add, drain and remove license servers."""
 
 
 @server.command()
@@ -62,6 +59,9 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path) -> None:
     \b
     licraft server add delta 10.0.0.4:7700:7800 --dir pool --server http://10.0.0.1:7700
     """
+    from licraft.cli.common.next_steps import path, print_steps, program
+    from licraft.configuration.pool_files import ListedServer, parse_server, write_joining
+
     try:
         planned = parse_server(f"{name}={address}")
     except ValueError as fault:
@@ -87,7 +87,7 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path) -> None:
         answer = client.add_server(name, planned.api_url, planned.peer)
     pool.print(answer, f"{name} is {answer.state} in the pool {seen.pool}")
     if not pool.as_json:
-        look = f"{program()} servers --server {pool.urls[0]}"
+        look = f"{program()} server list --server {pool.urls[0]}"
         if token.exists():
             look += f" --token-file {path(directory, token.name)}"
         if pool.ca:
@@ -113,6 +113,8 @@ def certificate(name: str, directory: Path) -> None:
     \b
     licraft server certificate alpha --dir pool
     """
+    from licraft.configuration.pool_files import write_https
+
     written = write_https(directory, name, datetime.now(UTC))
     click.echo(f"wrote {' and '.join(map(str, written))}")
 
@@ -140,6 +142,8 @@ def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None, yes
     \b
     licraft server remove delta --dir pool
     """
+    from licraft.configuration.pool_folder import REMOVED, put_aside
+
     if directory and pool.token is None and (directory / "admin.token").exists():
         pool.token = read_token(directory / "admin.token")
     if not yes:
@@ -217,6 +221,23 @@ def undrain(pool: PoolOptions, name: str) -> None:
     pool.print(answer, f"{name} is {answer.state}")
 
 
+@server.command()
+@click.argument("name", metavar="NAME")
+@pool_options
+def lead(pool: PoolOptions, name: str) -> None:
+    """Make the server NAME the leader (administrator).
+
+    It leads until it goes down. Then the order of leader priority counts again. Exit
+    status 3 if NAME could not become the leader.
+
+    \b
+    licraft server lead beta
+    """
+    with pool.client() as client:
+        answer = client.lead(name)
+    pool.print(answer, f"{answer.leader} is the leader, in term {answer.term}")
+
+
 def _watch(
     client: Client,
     change: ServerAnswer,
@@ -280,6 +301,8 @@ def _steps(
     directory: Path, planned: PlannedServer, look: str, others: Sequence[str]
 ) -> Iterator[Step]:
     """The steps that remain when the pool has accepted a new server."""
+    from licraft.cli.common.next_steps import start_servers
+
     yield from start_servers(directory, [planned], named=True)
     yield (
         f"Wait until {planned.name} has the pool's log. Until then its state is `joining`:",

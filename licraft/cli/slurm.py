@@ -257,8 +257,9 @@ def slurm(
     """Tell Slurm how many seats there are and are in use.
 
     Prints the commands of sacctmgr that make Slurm agree with the pool. Where anything is in doubt,
-    Slurm keeps the last value, and the exit status is 1. The bookings that `licraft booking slurm`
-    has made follow the time limits and licenses of their jobs, and end with them.
+    Slurm keeps the last value, and the exit status is 1. The bookings of
+    `licraft booking slurm-job` follow the time limits and licenses of their jobs, and end with
+    them.
 
     \b
     licraft slurm

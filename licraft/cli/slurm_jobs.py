@@ -1,4 +1,4 @@
-"""`licraft booking slurm`: books the seats that jobs of Slurm ask for with `--licenses`.
+"""`licraft booking slurm-job`: books the seats that jobs of Slurm ask for with `--licenses`.
 
 Slurm's controller runs it before and after each job, as PrologSlurmctld and EpilogSlurmctld. Seats
 that are not there are a reason to put the job back into the queue, if Slurm can do that. Nothing
@@ -117,7 +117,7 @@ def _client(pool: PoolOptions) -> Client:
     return Client(pool.urls, pool.token, verify=pool.ca, connect_timeout_s=1.0, read_timeout_s=2.0)
 
 
-@click.command()
+@click.command("slurm-job")
 @click.option(
     "--label",
     metavar="NAME",
@@ -138,7 +138,7 @@ def _client(pool: PoolOptions) -> Client:
     help="Wait for so long until the seats are there, before the job goes back into the queue.",
 )
 @pool_options
-def slurm(pool: PoolOptions, label: str, cluster: str | None, wait: float) -> int:
+def slurm_job(pool: PoolOptions, label: str, cluster: str | None, wait: float) -> int:
     """Book the seats of a Slurm job, or free them after it.
 
     For PrologSlurmctld and EpilogSlurmctld: the job, its user and its licenses are in Slurm's
@@ -146,7 +146,7 @@ def slurm(pool: PoolOptions, label: str, cluster: str | None, wait: float) -> in
     hour: Slurm puts the job back into its queue. One that it cannot put back begins.
 
     \b
-    licraft booking slurm --cluster "$SLURM_CLUSTER_NAME" --wait 1m
+    licraft booking slurm-job --cluster "$SLURM_CLUSTER_NAME" --wait 1m
     """
     number = os.environ.get("SLURM_JOB_ID")
     if number is None:

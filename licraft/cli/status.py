@@ -12,7 +12,7 @@ from licraft.cli.common.output import fitted, print_json, print_table, printable
 from licraft.cli.common.watch import watch_option
 from licraft.cli.features import COLUMNS as FEATURES
 from licraft.cli.features import print_features
-from licraft.cli.servers import COLUMNS as SERVERS
+from licraft.cli.server_list import COLUMNS as SERVERS
 from licraft.wire import FeatureList, FeatureView, PoolView
 
 _MOST_FEATURES = 20

@@ -53,7 +53,7 @@ def _options(
 
 
 _REQUESTED = re.compile(r"(?m)^\W*pool key\s+(\S+)\s*$")
-"""The pool's key in the output of `licraft pool request`, also where mail has quoted it."""
+"""The pool's key in the output of `licraft license request`, also where mail has quoted it."""
 
 
 def _pool_key(context: click.Context, parameter: click.Parameter, value: str | None) -> str | None:
@@ -64,7 +64,7 @@ def _pool_key(context: click.Context, parameter: click.Parameter, value: str | N
     if len(found) != 1:
         raise click.BadParameter(
             f"{shown(value)} has {len(found) or 'no'} lines with a pool key: expected what"
-            " `licraft pool request` prints"
+            " `licraft license request` prints"
         )
     return found.pop()
 
@@ -90,7 +90,7 @@ def _pool_key(context: click.Context, parameter: click.Parameter, value: str | N
     "--pool-key",
     metavar="KEY|FILE",
     callback=_pool_key,
-    help="Bind the code to one pool: the key that `licraft pool request` prints there, or a file"
+    help="Bind the code to one pool: the key that `licraft license request` prints there, or a file"
     " with what it prints.",
 )
 @click.option(

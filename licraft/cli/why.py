@@ -68,7 +68,7 @@ def why(
         click.echo()
         print_table(_HOLDERS, check.holders[:_SHOWN])
         if len(check.holders) > _SHOWN:
-            click.echo(f"and more: `licraft authorizations --feature {shlex.quote(feature)}`")
+            click.echo(f"and more: `licraft holders --feature {shlex.quote(feature)}`")
     steps = list(advice(check, asker))
     if steps:
         click.echo()
@@ -134,4 +134,4 @@ def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[st
     if check.in_service - check.in_use >= check.count and not check.waiting:
         yield "Administrator", f"licraft features {feature} shows where the unused seats are"
     elif check.holders:
-        yield "Administrator", "licraft checkin ID takes seats back at once"
+        yield "Administrator", "licraft revoke ID takes seats back at once"

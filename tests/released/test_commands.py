@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from licraft.cli import old_names
 from released import commands, text
 
 RELEASED: commands.Manifest = text.read("commands")
@@ -14,7 +15,7 @@ OPTION = {"type": "integer range", "min": 1, "max": 9, "default": 3}
 
 
 def test_scripts_find_their_commands_options_and_exit_statuses() -> None:
-    assert commands.broken(RELEASED, commands.describe()) == []
+    assert commands.broken(RELEASED, commands.describe(RELEASED)) == []
 
 
 @pytest.mark.parametrize(
@@ -74,6 +75,15 @@ def test_a_command_that_is_gone_is_found() -> None:
     today = copy.deepcopy(RELEASED)
     del today["licraft license diff"]
     assert commands.broken(RELEASED, today) == ["licraft license diff: there is no such command"]
+
+
+def test_an_old_name_that_is_forgotten_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(old_names.OLD_COMMANDS, "checkin")
+    monkeypatch.delitem(old_names.OLD_OPTIONS, "offline return")
+    assert commands.broken(RELEASED, commands.describe(RELEASED)) == [
+        "licraft checkin: there is no such command",
+        "licraft offline return --for is gone",
+    ]
 
 
 def _compared(before: dict[str, Any], now: dict[str, Any]) -> list[str]:

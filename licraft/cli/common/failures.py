@@ -54,7 +54,7 @@ _STATUSES: tuple[tuple[type[BaseException], int], ...] = (
 _WHAT_TO_DO: tuple[tuple[type[BaseException], str], ...] = (
     (
         NoSeatsAvailable,
-        "`licraft authorizations` shows who holds them, --wait TIME waits for seats",
+        "`licraft holders` shows who holds them, --wait TIME waits for seats",
     ),
     (UnknownFeature, "`licraft features` lists the features of the pool"),
     (

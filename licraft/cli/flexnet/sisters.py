@@ -107,7 +107,8 @@ def lmver(files: tuple[str, ...]) -> int:
 def lmhostid(kinds: tuple[str, ...]) -> int:
     """Print the host id of this machine: licenses of a pool are bound to none."""
     say(
-        "licenses are for a pool, not for a machine: `licraft pool request` has what a vendor needs"
+        "licenses are for a pool, not for a machine: send the vendor the output of"
+        " `licraft license request`"
     )
     return write([title("lmhostid", "lmhostid"), 'The FlexNet host ID of this machine is "ANY"'])
 

@@ -1,4 +1,4 @@
-"""`licraft borrowing`: the limits within which servers borrow seats from each other."""
+"""`licraft seats borrowing`: the limits within which servers borrow seats from each other."""
 
 from __future__ import annotations
 
@@ -36,16 +36,7 @@ _threshold = _limit(float, lambda part: 0 < part <= 1, "a number above 0, at mos
 _seats = _limit(int, lambda seats: 0 <= seats <= MAX_COUNT, f"0 to {MAX_COUNT} seats")
 
 
-@click.group()
-def borrowing() -> None:
-    """Limit how servers borrow seats from each other.
-
-    Seats move by themselves to the servers that need them. `licraft features FEATURE` shows
-    the limits that count.
-    """
-
-
-@borrowing.command("set", short_help="Set the limits for a feature (administrator).")
+@click.command(short_help="Limit how servers borrow seats from each other (administrator).")
 @click.argument("feature", metavar="FEATURE")
 @click.option(
     "--on/--off",
@@ -57,7 +48,8 @@ def borrowing() -> None:
     "--borrowing",
     "word",
     type=click.Choice(["on", "off", DEFAULT]),
-    help="The same as --on and --off; `default` with --only takes the server's own setting back.",
+    metavar=DEFAULT,
+    help="With --at: take the server's own --on or --off back.",
 )
 @click.option(
     "--threshold",
@@ -78,12 +70,13 @@ def borrowing() -> None:
     help="A server that has so many seats borrows no more.",
 )
 @click.option(
-    "--only",
+    "--at",
+    "server",
     metavar="SERVER",
     help="Set the limits of this server only; default: of every server.",
 )
 @pool_options
-def set_(
+def borrowing(
     pool: PoolOptions,
     feature: str,
     enabled: bool | None,
@@ -91,18 +84,21 @@ def set_(
     threshold: Limit,
     floor: Limit,
     cap: Limit,
-    only: str | None,
+    server: str | None,
 ) -> None:
     """Set the limits for borrowing seats of FEATURE (administrator).
 
+    Seats move by themselves to the servers that need them. `licraft features FEATURE` shows
+    the limits that count.
+
     Limits that are not given stay as they are. `default` takes a limit back. The limits of
-    one server (--only) count before those of every server. A threshold that is not set here
+    one server (--at) count before those of every server. A threshold that is not set here
     is that of the license code, or else that of the server's configuration.
 
     \b
-    licraft borrowing set cad --threshold 0.7
-    licraft borrowing set cad --only beta --floor 10 --cap 40
-    licraft borrowing set cad --only beta --floor default --borrowing default
+    licraft seats borrowing cad --threshold 0.7
+    licraft seats borrowing cad --at beta --floor 10 --cap 40
+    licraft seats borrowing cad --at beta --floor default --borrowing default
     """
     if word is not None and enabled is not None:
         raise click.UsageError("--borrowing and --on/--off set the same limit: give one of them")
@@ -116,15 +112,15 @@ def set_(
         raise click.UsageError("give --on, --off, --borrowing, --threshold, --floor or --cap")
     with pool.client() as client:
         # The callbacks have checked the types.
-        seats = client.set_borrowing(feature, only, **limits)  # type: ignore[arg-type]
-    pool.print(seats, f"{seats.feature}: {_limits(seats, only)}")
+        seats = client.set_borrowing(feature, server, **limits)  # type: ignore[arg-type]
+    pool.print(seats, f"{seats.feature}: {_limits(seats, server)}")
 
 
-def _limits(seats: FeatureView, only: str | None) -> str:
+def _limits(seats: FeatureView, server: str | None) -> str:
     """The limits that count now, at one server or at all."""
-    limits = seats.servers[only] if only is not None else seats.borrowing
+    limits = seats.servers[server] if server is not None else seats.borrowing
     enabled = limits.borrowing if isinstance(limits, AllocationView) else limits.enabled
-    parts = [f"borrowing {'on' if enabled else 'off'}" + (f" at {only}" if only else "")]
+    parts = [f"borrowing {'on' if enabled else 'off'}" + (f" at {server}" if server else "")]
     for name in ("threshold", "floor", "cap"):
         value = getattr(limits, name)
         if value is not None:

@@ -1,4 +1,4 @@
-"""`licraft checkin`: an administrator revokes checkouts."""
+"""`licraft revoke`: an administrator revokes checkouts."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.authorizations import say_what_is_missing
 from licraft.cli.common.consent import ask_at_terminal, yes_option
 from licraft.cli.common.failures import DENIED, OK
 from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.holders import say_what_is_missing
 from licraft.errors import Denied, InvalidRequest
 from licraft.people import is_machine, is_user, shorter_hosts
 
@@ -24,19 +24,17 @@ if TYPE_CHECKING:
 @click.option("--user", metavar="USER", help="Instead of ID: all checkouts of this user.")
 @yes_option
 @pool_options
-def checkin(
-    pool: PoolOptions, id: str | None, host: str | None, user: str | None, yes: bool
-) -> int:
+def revoke(pool: PoolOptions, id: str | None, host: str | None, user: str | None, yes: bool) -> int:
     """Revoke checkouts (administrator).
 
-    ID, HOST and USER are in the list of `licraft authorizations`. With --host and --user, both have
+    ID, HOST and USER are in the list of `licraft holders`. With --host and --user, both have
     to fit. The seats are free at once; the holder learns at its next heartbeat that it has lost
     them.
 
     \b
-    licraft authorizations --user ann
-    licraft checkin 0d5c8a52-4f7e-4a3f-9c67-6a5a0e6f8b1d --token-file admin.token
-    licraft checkin --host ws12 --token-file admin.token
+    licraft holders --user ann
+    licraft revoke 0d5c8a52-4f7e-4a3f-9c67-6a5a0e6f8b1d --token-file admin.token
+    licraft revoke --host ws12 --token-file admin.token
     """
     if (id is None) is not bool(host or user):
         raise click.UsageError("give the ID of a checkout, or a machine or user by an option")

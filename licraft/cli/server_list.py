@@ -1,4 +1,4 @@
-"""`licraft servers`: the license servers of the pool."""
+"""`licraft server list`: the license servers of the pool."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ COLUMNS: Columns[ServerView] = {
 }
 
 
-@click.command()
+@click.command("list")
 @pool_options
 @watch_option
-def servers(pool: PoolOptions) -> None:
+def list_servers(pool: PoolOptions) -> None:
     """List the license servers.
 
     They are in the order in which clients try them. LEASE is how long the server that
@@ -32,7 +32,7 @@ def servers(pool: PoolOptions) -> None:
     has come up.
 
     \b
-    licraft servers
+    licraft server list
     """
     with pool.client() as client:
         seen = client.pool()

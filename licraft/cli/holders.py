@@ -1,4 +1,4 @@
-"""`licraft authorizations`: the checkouts and their holders."""
+"""`licraft holders`: the checkouts and their holders."""
 
 from __future__ import annotations
 
@@ -26,19 +26,15 @@ _COLUMNS: Columns[AuthorizationView] = {
 @click.command()
 @click.option("--feature", metavar="FEATURE", help="Only checkouts of this feature.")
 @click.option("--user", metavar="USER", help="Only checkouts of this user.")
-@click.option(
-    "--server-name", "--at", "server", metavar="NAME", help="Only checkouts at this server."
-)
+@click.option("--at", "server", metavar="SERVER", help="Only checkouts at this server.")
 @pool_options
 @watch_option
-def authorizations(
-    pool: PoolOptions, feature: str | None, user: str | None, server: str | None
-) -> None:
+def holders(pool: PoolOptions, feature: str | None, user: str | None, server: str | None) -> None:
     """List the checkouts, with their holders and seats.
 
     \b
-    licraft authorizations --feature cad
-    licraft authorizations --user ann --json
+    licraft holders --feature cad
+    licraft holders --user ann --json
     """
     with pool.client() as client:
         found = client.authorizations(feature, user, server)

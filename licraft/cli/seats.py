@@ -1,0 +1,139 @@
+"""`licraft seats`: how many seats each server should have, and how many are in service."""
+
+from __future__ import annotations
+
+import click
+
+from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.output import Columns, print_json, print_table, some
+from licraft.cli.common.types import Count
+from licraft.cli.features import AT_SERVERS
+from licraft.cli.seats_borrowing import borrowing
+from licraft.wire import AllocationView, FeatureView
+
+_COLUMNS: Columns[tuple[str, AllocationView]] = {
+    **some(AT_SERVERS, "SERVER", "TARGET", "ALLOCATED", "IN USE"),
+    "TO GIVE": lambda part: part[1].to_give + part[1].retiring,
+    **some(AT_SERVERS, "FLOOR", "CAP"),
+}
+
+
+def checked(context: click.Context, parameter: click.Parameter, text: str | None) -> str | None:
+    """A distribution as it was given; a usage error for the likeliest mistake."""
+    if text is not None and any(mark in text for mark in ", ;="):
+        raise click.BadParameter(f"{text!r}: expected SERVER:SEATS^SERVER:SEATS, without spaces")
+    return text
+
+
+@click.group(commands=[borrowing])
+def seats() -> None:
+    """Share seats out among the servers, or retire some."""
+
+
+@seats.command(short_help="Show where the seats are and should be.")
+@click.argument("feature", metavar="FEATURE")
+@pool_options
+def show(pool: PoolOptions, feature: str) -> None:
+    """Show where the seats of FEATURE are and should be.
+
+    TARGET is how many seats a server should have, ALLOCATED how many it has, TO GIVE how
+    many it gives up: at once, or when their holders check them in.
+
+    \b
+    licraft seats show cad
+    """
+    with pool.client() as client:
+        view = client.feature(feature)
+    if pool.as_json:
+        print_json(view)
+        return
+    print_table(_COLUMNS, view.servers.items())
+    click.echo(f"free pool: {view.free} of {view.deployed} seats in service")
+    click.echo(_progress(view))
+
+
+@seats.command(short_help="Set how many seats each server should have (administrator).")
+@click.argument("feature", metavar="FEATURE")
+@click.argument("criteria", metavar="CRITERIA", callback=checked)
+@pool_options
+def distribute(pool: PoolOptions, feature: str, criteria: str) -> None:
+    """Set how many seats of FEATURE each server should have (administrator).
+
+    CRITERIA is SERVER:SEATS^SERVER:SEATS, as in alpha:10^beta:20. Unused seats move at once,
+    the others when they are checked in. Seats that CRITERIA leaves over go to the free pool.
+    With `none` as CRITERIA the seats stay where they are. Exit status 1 if CRITERIA has more
+    seats than there are.
+
+    \b
+    licraft seats distribute cad alpha:10^beta:20
+    """
+    with pool.client() as client:
+        view = client.distribute(feature, None if criteria == "none" else criteria)
+    pool.print(view, f"{view.feature}: {_progress(view)}")
+
+
+@seats.command(short_help="Hold licensed seats back (administrator).")
+@click.argument("feature", metavar="FEATURE")
+@click.argument("count", metavar="COUNT", type=Count(1))
+@click.option(
+    "--at", "server", metavar="SERVER", help="The server that gives them up; default: any."
+)
+@pool_options
+def retire(pool: PoolOptions, feature: str, count: int, server: str | None) -> None:
+    """Take COUNT seats of FEATURE out of service (administrator).
+
+    Nobody can check them out until `licraft seats add` puts them in service again. Seats that
+    are held retire when they are checked in. Exit status 1 if fewer are in service.
+
+    \b
+    licraft seats retire cad 5
+    """
+    _put_in_service(pool, feature, -count, server)
+
+
+@seats.command(
+    short_help="Put retired seats in service again (administrator).",
+    context_settings={"ignore_unknown_options": True},  # A negative COUNT retires seats.
+)
+@click.argument("feature", metavar="FEATURE")
+@click.argument("count", metavar="COUNT", type=int)
+@click.option("--at", "server", metavar="SERVER", help="The server that gets them; default: any.")
+@pool_options
+def add(pool: PoolOptions, feature: str, count: int, server: str | None) -> None:
+    """Put COUNT retired seats of FEATURE in service again (administrator).
+
+    Exit status 1 if fewer seats are licensed: `licraft license install` brings new ones.
+
+    \b
+    licraft seats add cad 5 --at beta
+    """
+    _put_in_service(pool, feature, count, server)
+
+
+def _put_in_service(pool: PoolOptions, feature: str, count: int, server: str | None) -> None:
+    with pool.client() as client:
+        view = client.add_allocations(feature, count, server)
+    retiring = view.over + sum(part.retiring for part in view.servers.values())
+    text = f"{view.feature}: {view.deployed} of {view.entitled} licensed seats are in service"
+    pool.print(view, text + (f", {retiring} of them until nobody holds them" if retiring else ""))
+
+
+def _progress(view: FeatureView) -> str:
+    """How far the seats have moved to where they should be."""
+    parts = view.servers.values()
+    if all(part.target is None for part in parts):
+        return "no distribution is set: seats are where they were borrowed or put in service"
+    if view.to_give:
+        held = sum(max(0, p.to_give - max(0, p.allocated - p.in_use)) for p in parts)
+        moving = view.to_give - held
+        found = [f"{moving} seats are moving"] if moving else []
+        found += [f"{held} seats are in use and move when they are checked in"] if held else []
+        return ", ".join(found)
+    wanted = sum(part.target or 0 for part in parts)
+    if wanted > view.deployed:
+        return f"done: the distribution has {wanted} seats, and only {view.deployed} are in service"
+    if 0 < view.missing <= view.free:
+        return f"done; {view.missing} of these seats are in the free pool"
+    if view.missing:
+        return f"done; {view.missing} of these seats have moved elsewhere since then"
+    return "done: every server has the seats that it should have"
