@@ -86,7 +86,12 @@ class _Member:
     metavar="NAME=SEATS",
     help="License this feature in place of the usual three; may be repeated.",
 )
-@click.option("--ttl", type=Duration(1.0, 86400.0), help="How long seats live without a heartbeat.")
+@click.option(
+    "--ttl",
+    type=Duration(1.0, 86400.0),
+    metavar="TIME",
+    help="How long seats live without a heartbeat.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Say what runs in one line of JSON.")
 @click.option(
     "--dir",

@@ -7,6 +7,7 @@ from fnmatch import fnmatchcase
 
 import click
 
+from licraft.cli.common.failures import INSTALL
 from licraft.cli.common.headline import kept, used
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, print_json, print_table, printable, say
@@ -86,7 +87,9 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
         print_json(FeatureList(found))
         return
     print_features(COLUMNS, found, ("VERSION", "DENIED", "LICENSED", "WAITING", "FREE POOL"))
-    if len(found) < len(everything):
+    if not everything:
+        say(f"no license is installed: {INSTALL}")
+    elif len(found) < len(everything):
         say(f"{len(found)} of {len(everything)} features")
 
 

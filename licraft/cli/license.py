@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.failures import INSTALL, NotPossible
 from licraft.cli.common.files import faults_name, read_license, read_text, shown
 from licraft.cli.common.options import PoolOptions, as_json_option, pool_options
 from licraft.cli.common.output import (
@@ -80,9 +80,7 @@ def request(pool: PoolOptions) -> None:
     with pool.client() as client:
         seen = client.pool()
     if not seen.pool_key:
-        raise PoolUnavailable(
-            f"server {seen.server} has not joined its pool yet: ask again in a moment"
-        )
+        raise PoolUnavailable(f"server {seen.server} has not joined its pool yet")
     name, key = printable(seen.pool), printable(seen.pool_key)
     pool.print(
         {"pool": seen.pool, "pool_key": seen.pool_key},
@@ -117,7 +115,7 @@ def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
     elif as_text:
         click.echo(found.text, nl=False)
     elif not found.sequence:
-        say("no license file is installed: `licraft license install FILE` installs one")
+        say(f"no license file is installed: {INSTALL}")
     else:
         click.echo(f"license file number {found.sequence} with {_codes(len(found.codes))}")
         for conflict in found.conflicts:

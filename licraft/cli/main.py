@@ -69,6 +69,18 @@ GROUPS = {
 COMMANDS = {name: line for group in GROUPS.values() for name, line in group.items()}
 """Each command with its line in `licraft --help`. `licraft.cli.NAME.NAME` is the command NAME."""
 
+_GUESSES = {
+    "help": "--help",
+    "version": "--version",
+    "start": "run",
+    "install": "license install",
+    "keygen": "vendor keygen",
+    "drain": "server drain",
+    "checkouts": "holders",
+    "who": "holders",
+}
+"""Words that people try, with the commands that they mean."""
+
 
 class Commands(click.Group):
     """The commands of `COMMANDS`; each is imported when it is needed."""
@@ -88,13 +100,25 @@ class Commands(click.Group):
             importlib.import_module("licraft.cli.common.completion").complete_names(command)
         return command
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Read the options before the command; say where those of a command belong."""
+        command = next((word for word in args if word in COMMANDS), None)
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if command is None:
+                raise
+            ctx.fail(
+                f"Options go behind their command: `licraft {command} ... {error.option_name}`"
+            )
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command that is named, also by an old name; suggest one for a mistyped name."""
         args, options = renamed(args)
         ctx.token_normalize_func = lambda word: options.get(word, word)
-        meant = {name: name for name in COMMANDS} | OLD_GROUPS | OLD_COMMANDS
+        meant = {name: name for name in COMMANDS} | OLD_GROUPS | OLD_COMMANDS | _GUESSES
         mistyped = args[0] not in COMMANDS and not ctx.resilient_parsing
         if mistyped and (near := get_close_matches(args[0], meant, 1)):
             ctx.fail(f"No such command '{args[0]}'. Did you mean '{meant[near[0]]}'?")

@@ -25,6 +25,7 @@ import uvloop
 
 from licraft.api.access import Tokens
 from licraft.api.server import ApiServer
+from licraft.cli.common.failures import MAJORITY
 from licraft.cli.common.output import at_terminal, printable, say
 from licraft.cli.common.server_processes import run_command
 from licraft.cli.common.types import Count
@@ -49,6 +50,7 @@ log = logging.getLogger("licraft")
 _SWITCH_S = 0.0005
 _LOOK_S = 0.1
 _LATE_S = 1.0
+_ALONE_S = 5.0
 _EXPIRY_S = 600.0
 _FEW_FILES = 4096
 _SERVING = ("serving", "recovering", "draining")
@@ -113,7 +115,7 @@ def _check(config: Path, settings: Settings) -> None:
     if (tls := settings.api.tls) is not None:
         load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), "api.tls", tls.cert, tls.key)
     _, missing = load_trusted_keys(settings.vendor_keys)
-    lacking = [f"vendor key {path} does not exist yet" for path in missing]
+    lacking = [f"vendor key {path} does not exist yet: copy vendor.pub there" for path in missing]
     for line in (*warnings(settings), *open_secrets(settings), *lacking):
         say(line)
     click.echo(printable(f"{config}: the configuration and its files can be used"))
@@ -365,6 +367,7 @@ async def until_stopped(
     """
     waiting = asyncio.ensure_future(stop.wait())
     tell, told = tell or notify, ""
+    alone_at = time.monotonic() + _ALONE_S
     try:
         while not waiting.done():
             word = state()
@@ -375,6 +378,9 @@ async def until_stopped(
             if word != told:
                 tell(f"STATUS={word}")
                 told = word
+            if word == "starting" and time.monotonic() >= alone_at:
+                log.warning("this server grants nothing yet: %s", MAJORITY)
+                alone_at = float("inf")
             await asyncio.wait([waiting], timeout=_LOOK_S)
         await waiting
     finally:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import click
 import msgspec
 
+from licraft.cli.common.failures import MAJORITY
 from licraft.cli.common.first_request import view
 from licraft.cli.common.headline import headline, trouble, used
 from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import fitted, print_json, print_table, printable, some
+from licraft.cli.common.output import fitted, print_json, print_table, printable, say, some
 from licraft.cli.common.watch import watch_option
 from licraft.cli.features import COLUMNS as FEATURES
 from licraft.cli.features import print_features
@@ -60,6 +61,8 @@ def show(pool: PoolOptions) -> None:
     if features:
         click.echo()
         _show_features(features)
+    if seen.state == "starting" and seen.leader is None:
+        say(MAJORITY)
 
 
 def _seen(pool: PoolOptions) -> tuple[PoolView, list[FeatureView]]:

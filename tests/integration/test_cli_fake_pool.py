@@ -187,6 +187,12 @@ def test_status_shows_the_pool_and_its_trouble(pool):
     assert "cad           4          30          6        0  2027-12-31  valid" in result.stdout
 
 
+def test_status_of_a_server_that_is_alone_says_to_start_the_others(pool):
+    assert licraft("status").stderr == ""
+    pool.members[0].always["/v1/pool"] = Reply(200, POOL | {"state": "starting", "leader": None})
+    assert "start the others" in licraft("status").stderr
+
+
 def test_status_as_json_has_the_pool_s_fields_and_the_features(pool):
     shown = json.loads(licraft("status", "--json").stdout)
     assert shown == {**POOL, "features": [FEATURE], "trouble": ["server beta is down"]}
@@ -239,22 +245,22 @@ def test_an_unknown_feature_is_exit_status_1(pool):
 
 
 def test_servers_in_the_order_of_the_priority_list(pool):
-    lines = licraft("servers").stdout.splitlines()
+    lines = licraft("server", "list").stdout.splitlines()
     assert [row.split()[0] for row in lines] == ["SERVER", "beta", "alpha"]
     assert "2.5 s" in lines[2]
-    assert json.loads(licraft("servers", "--json").stdout)["priority"] == ["beta", "alpha"]
+    assert json.loads(licraft("server", "list", "--json").stdout)["priority"] == ["beta", "alpha"]
 
 
 def test_authorizations_are_filtered_and_say_what_is_missing(pool):
     alpha = pool.members[0]
     alpha.always[GRANT] = Reply(200, HOLDERS)
-    result = licraft("authorizations", "--feature", "cad", "--user", "ann", "--at", "alpha")
+    result = licraft("holders", "--feature", "cad", "--user", "ann", "--at", "alpha")
     assert result.exit_code == 0
     assert "ws12  4711  cad.exe" in result.stdout
     assert "beta" in result.stderr
     assert "was cut" in result.stderr
     assert alpha.calls(GRANT)[0]["_target"] == f"{GRANT}?feature=cad&user=ann&server=alpha"
-    assert json.loads(licraft("authorizations", "--json").stdout) == HOLDERS
+    assert json.loads(licraft("holders", "--json").stdout) == HOLDERS
 
 
 def test_names_that_a_terminal_cannot_show(pool, monkeypatch):
@@ -267,7 +273,7 @@ def test_names_that_a_terminal_cannot_show(pool, monkeypatch):
     assert json.loads(finished(started("authorizations", "--json"))[1]) == listed
     person, terminal = pty.openpty()
     with os.fdopen(person, "rb", 0) as screen, os.fdopen(terminal, "wb", 0) as output:
-        command = [sys.executable, "-m", "licraft", "authorizations"]
+        command = [sys.executable, "-m", "licraft", "holders"]
         subprocess.run(command, cwd=ROOT, stdout=output, stderr=subprocess.DEVNULL, check=True)
         assert b"? wei" in screen.read(10_000)
 
@@ -287,9 +293,9 @@ def test_tokens_are_sent_and_a_wrong_one_is_exit_status_5(pool):
 def test_checkin_removes_an_authorization(pool):
     path = "/v1/authorizations/id-1"
     pool.members[0].plan(path, Reply(204), problem(404, "not_found"))
-    assert licraft("checkin", "id-1").exit_code == 0
+    assert licraft("revoke", "id-1").exit_code == 0
     assert pool.members[0].calls(path)[0]["_method"] == "DELETE"
-    assert licraft("checkin", "id-1").exit_code == 1
+    assert licraft("revoke", "id-1").exit_code == 1
 
 
 def test_checkin_revokes_all_of_a_dead_machine(pool):
@@ -304,11 +310,11 @@ def test_checkin_revokes_all_of_a_dead_machine(pool):
     alpha.always[GRANT] = Reply(200, {**HOLDERS, "authorizations": holders})
     alpha.always[f"{GRANT}/id-2"] = Reply(204)
     alpha.always[f"{GRANT}/id-1"] = problem(404, "not_found")  # It has just been given back.
-    result = licraft("checkin", "--host", "ws12", "--json")
+    result = licraft("revoke", "--host", "ws12", "--json")
     assert (result.exit_code, json.loads(result.stdout)) == (0, {"removed": ["id-2", "id-1"]})
     assert "the checkouts at beta are missing" in result.stderr
     assert "id-3" not in "".join(path for path, _ in alpha.requests)
-    assert licraft("checkin", "--host", "ws14").exit_code == 1
+    assert licraft("revoke", "--host", "ws14").exit_code == 1
 
 
 def test_checkin_revokes_all_of_somebody_who_is_away(pool):
@@ -320,9 +326,9 @@ def test_checkin_revokes_all_of_somebody_who_is_away(pool):
     ]
     alpha.always[GRANT] = Reply(200, {**HOLDERS, "authorizations": holders})
     alpha.always |= {f"{GRANT}/{id}": Reply(204) for id in clients}
-    removed = json.loads(licraft("checkin", "--user", "ann", "--json").stdout)["removed"]
+    removed = json.loads(licraft("revoke", "--user", "ann", "--json").stdout)["removed"]
     assert removed == ["id-1", "id-3"]
-    both = licraft("checkin", "--user", "ann", "--host", "ws2")
+    both = licraft("revoke", "--user", "ann", "--host", "ws2")
     assert both.stdout == "1 checkouts of ann on ws2 are revoked\n"
 
 

@@ -41,10 +41,10 @@ def completed(line: str, **environ: str) -> list[str]:
     [
         ("licraft checkout ", ["cad", "cam", "sim"]),
         ("licraft exec ca", ["cad", "cam"]),
-        ("licraft allocations add s", ["sim"]),
+        ("licraft seats add s", ["sim"]),
         ("licraft license show --feature s", ["sim"]),
         ("licraft server drain ", ["alpha", "beta", "gamma"]),
-        ("licraft authorizations --at b", ["beta"]),
+        ("licraft holders --at b", ["beta"]),
         ("licraft server add ", []),
         ("licraft vendor code --feature ", []),
     ],

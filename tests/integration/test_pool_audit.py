@@ -40,12 +40,12 @@ def test_every_administrative_call_is_recorded_and_by_whom(make_pool):
     pool = make_pool({"cad": 30})  # the first record
     follower, other = pool.followers()
     seat = pool.checkout(other).body
-    assert pool.licraft("checkin", seat["id"], at=follower).returncode == 0
+    assert pool.licraft("revoke", seat["id"], at=follower).returncode == 0
     assert pool.status_of(other, seat["token"]) == "lost"
     assert pool.feature(other)["servers"][other]["in_use"] == 0
     assert pool.licraft("server", "drain", other, "--no-wait", at=follower).returncode == 0
     assert pool.licraft("server", "undrain", other, at=follower).returncode == 0
-    assert pool.licraft("leader", "transfer", follower, at=other).returncode == 0
+    assert pool.licraft("server", "lead", follower, at=other).returncode == 0
     changes = [
         ("POST", "/v1/features/cad/allocations", {"count": -3}),
         ("PUT", "/v1/features/cad/distribution", {"distribution": {other: 20}}),

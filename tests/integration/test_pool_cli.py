@@ -92,7 +92,7 @@ def test_checkout_authorizations_and_checkin(calm):
         (line,) = as_json(calm, "authorizations", "--feature", "sim")["authorizations"]
         assert (line["id"], line["server"], line["count"]) == (held["id"], held["server"], 2)
         assert line["client"]["pid"] == holder.pid
-        assert held["id"] in calm.licraft("authorizations").stdout
+        assert held["id"] in calm.licraft("holders").stdout
         holder.send_signal(signal.SIGINT)
         assert holder.wait(10) == 0
     assert as_json(calm, "authorizations")["authorizations"] == []
@@ -103,9 +103,9 @@ def test_an_administrator_checks_in_what_somebody_holds(calm):
         assert holder.stdout is not None
         id = json.loads(holder.stdout.readline())["id"]
         assert (
-            calm.licraft("checkin", id, token=calm.client).returncode == 5
+            calm.licraft("revoke", id, token=calm.client).returncode == 5
         )  # the client token may not
-        done = calm.licraft("checkin", id)
+        done = calm.licraft("revoke", id)
         assert done.returncode == 0, done.stderr
         assert as_json(calm, "authorizations")["authorizations"] == []
         assert holder.wait(calm.ttl_s) == 1
@@ -150,13 +150,13 @@ def test_leadership_is_handed_over(make_pool):
     first = pool.leader()
     wish = next(name for name in ("gamma", "beta") if name != first)
 
-    refused = pool.licraft("leader", "transfer", wish, token=pool.client)
+    refused = pool.licraft("server", "lead", wish, token=pool.client)
     assert refused.returncode == 5
-    unknown = pool.licraft("leader", "transfer", "delta")
+    unknown = pool.licraft("server", "lead", "delta")
     assert unknown.returncode != 0
     assert "no server delta in this pool; it has alpha, beta, gamma" in unknown.stderr
 
-    done = pool.licraft("leader", "transfer", wish, "--json")
+    done = pool.licraft("server", "lead", wish, "--json")
     assert done.returncode == 0, done.stderr
     assert json.loads(done.stdout)["leader"] == wish
     assert pool.leader() == wish

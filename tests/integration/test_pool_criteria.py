@@ -143,44 +143,44 @@ def test_the_command_line_changes_criteria_and_shows_them(make_pool):
     first, second = pool.followers()
     token = pool.checkout(first, count=3)["token"]
     # What it borrowed while seats move would stay there.
-    still = pool.licraft("borrowing", "set", "cad", "--only", first, "--off", at=first)
+    still = pool.licraft("seats", "borrowing", "cad", "--at", first, "--off", at=first)
     assert still.returncode == 0, still.stderr
 
-    set_ = pool.licraft("distribution", "set", "cad", f"{second}:10", at=first)
+    set_ = pool.licraft("seats", "distribute", "cad", f"{second}:10", at=first)
     assert set_.returncode == 0, set_.stderr
     assert set_.stdout.startswith("cad: ")
     assert len(set_.stdout.splitlines()) == 1
     wait_for(lambda: pool.allocated(first)[second] == 7, 10, "what is unused has moved")
     # The server hears with the other's next lease how many of its seats are in use.
     wait_for(lambda: pool.feature(second)["servers"][first]["in_use"] == 3, 5, "it is known")
-    shown = pool.licraft("distribution", "show", "cad", at=second, token=pool.client)
+    shown = pool.licraft("seats", "show", "cad", at=second, token=pool.client)
     assert "3 seats are in use and move when they are checked in" in shown.stdout
     assert all(word in shown.stdout for word in ("TARGET", "TO GIVE", *pool.names))
     pool.checkin(first, token)
     wait_for(lambda: pool.allocated(second)[second] == 10, 10, "all has moved")
-    shown = pool.licraft("distribution", "show", "cad", at=second)
+    shown = pool.licraft("seats", "show", "cad", at=second)
     assert "done: every server has the seats that it should have" in shown.stdout
 
-    refused = pool.licraft("distribution", "set", "cad", "alpha:11", at=first)
+    refused = pool.licraft("seats", "distribute", "cad", "alpha:11", at=first)
     assert refused.returncode == 1
     assert "alpha:11 is 11 seats, but only 10 can be shared out" in refused.stderr
-    assert pool.licraft("distribution", "set", "cad", "alpha", at=first).returncode == 2
-    assert pool.licraft("distribution", "set", "cad", "none", at=first).returncode == 0
+    assert pool.licraft("seats", "distribute", "cad", "alpha", at=first).returncode == 2
+    assert pool.licraft("seats", "distribute", "cad", "none", at=first).returncode == 0
 
-    retired = pool.licraft("allocations", "add", "cad", "-4", "--to", second, at=first)
+    retired = pool.licraft("seats", "retire", "cad", "4", "--at", second, at=first)
     assert retired.returncode == 0, retired.stderr
     wait_for(lambda: pool.feature(first)["deployed"] == 6, 10, "four seats have retired")
-    added = pool.licraft("allocations", "add", "cad", "4", at=second)
+    added = pool.licraft("seats", "add", "cad", "4", at=second)
     assert added.stdout == "cad: 10 of 10 licensed seats are in service\n"
-    assert pool.licraft("allocations", "add", "cad", "1", at=second).returncode == 1
+    assert pool.licraft("seats", "add", "cad", "1", at=second).returncode == 1
 
     limits = ("--threshold", "0.7", "--floor", "2", "--off")
-    bounded = pool.licraft("borrowing", "set", "cad", "--only", first, *limits, at=second)
+    bounded = pool.licraft("seats", "borrowing", "cad", "--at", first, *limits, at=second)
     assert bounded.stdout == f"cad: borrowing off at {first}, threshold 0.7, floor 2\n"
     back = ("--threshold", "default", "--floor", "default", "--on", "--json")
-    bounded = pool.licraft("borrowing", "set", "cad", "--only", first, *back, at=second)
+    bounded = pool.licraft("seats", "borrowing", "cad", "--at", first, *back, at=second)
     part = json.loads(bounded.stdout)["servers"][first]
     assert (part["threshold"], part["floor"], part["borrowing"]) == (0.8, None, True)
-    assert pool.licraft("borrowing", "set", "cad", at=first).returncode == 2
-    done_without = pool.licraft("borrowing", "set", "cad", "--on", at=first, token=pool.client)
+    assert pool.licraft("seats", "borrowing", "cad", at=first).returncode == 2
+    done_without = pool.licraft("seats", "borrowing", "cad", "--on", at=first, token=pool.client)
     assert done_without.returncode == 5

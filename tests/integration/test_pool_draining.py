@@ -67,7 +67,7 @@ def test_a_server_full_of_holders_is_drained_and_nobody_loses_a_seat(make_pool):
         )
         assert pool.checkout(victim).code == "draining"
         assert drained(pool, victim, other)
-        shown = pool.licraft("servers", at=other)
+        shown = pool.licraft("server", "list", at=other)
         assert "draining" in shown.stdout
         trouble = pool.licraft("status", at=other)
         assert f"server {victim} is being drained" in trouble.stdout

@@ -158,7 +158,7 @@ def test_one_that_was_away_while_the_pool_changed_finds_it_again(make_pool):
     join(pool, "delta", at="gamma")
     remove(pool, "alpha", at="gamma")
     pool.kill("alpha")
-    done = pool.licraft("leader", "transfer", "delta", at="gamma")
+    done = pool.licraft("server", "lead", "delta", at="gamma")
     assert done.returncode == 0, done.stderr
     # Beta knows alpha, which is gone, and gamma; not delta, which leads.
     pool.start("beta")
@@ -285,5 +285,5 @@ def test_the_command_line_says_what_is_wrong(make_pool, tmp_path):
     assert f"beta is joining in the pool {POOL}" in again.stdout
     unknown = pool.licraft("server", "remove", "zeta", at="alpha")
     assert unknown.returncode == 1
-    shown = pool.licraft("servers", at="alpha")
+    shown = pool.licraft("server", "list", at="alpha")
     assert "joining" in shown.stdout

@@ -168,11 +168,11 @@ def test_a_lost_machine_is_written_off_and_its_program_told_if_it_is_not_lost(po
     with client_of(pool) as client:
         taken = client.take_offline("cad", days=6 / DAY_S)
         seat = client.checkout("cad", on_lost=lambda seat: lost.set())
-        assert taken.id in licraft("offline", "list", "--pool")
+        assert taken.id in licraft("offline", "list", "--all-machines")
         client_token = licraft("offline", "write-off", taken.id, token=pool.client, status=5)
         assert "not authorized" in client_token or "access token" in client_token
         licraft("offline", "write-off", taken.id)
-        assert "written off" in licraft("offline", "list", "--pool")
+        assert "written off" in licraft("offline", "list", "--all-machines")
         assert "may be used beyond the license" in licraft("status")
         assert lost.wait(10)
         assert seat.lost_reason == "removed"
@@ -256,10 +256,10 @@ def test_a_machine_without_a_network_asks_and_returns_by_texts(pool, licraft):
     assert away(pool) == 1
     licraft("exec", "sim", "--", "true", status=3, **alone)  # from then on it is not used
     mistyped = back[:3] + ("A" if back[3] != "A" else "B") + back[4:]
-    assert "group 1 is mistyped" in licraft("offline", "return", "--for", mistyped, status=2)
+    assert "group 1 is mistyped" in licraft("offline", "return", "--text", mistyped, status=2)
     other = return_text(new_id(), "mzxw6ytboi2dknrt")
-    assert "this pool has no such" in licraft("offline", "return", "--for", other, status=1)
-    licraft("offline", "return", "--for", *back.split())
+    assert "this pool has no such" in licraft("offline", "return", "--text", other, status=1)
+    licraft("offline", "return", "--text", *back.split())
     assert away(pool) == 0
 
 

@@ -230,7 +230,7 @@ def test_servers_end_well_when_the_process_that_runs_them_is_killed(machines):
 @pytest.mark.long
 def test_all_servers_of_a_machine_get_a_token_and_tell_its_users(machines):
     pool = machines({"alpha": 2})
-    wait_for(lambda: "alpha.2" in pool.licraft("servers").stdout, 30, "alpha.2 is added")
+    wait_for(lambda: "alpha.2" in pool.licraft("server", "list").stdout, 30, "alpha.2 is added")
     wait_for(lambda: pool.state_of("alpha.2", "alpha") == "up", 30, "alpha.2 is up")
     assert pool.licraft("token", "new", "client").returncode == 0
     second = f"http://127.0.0.1:{pool.planned['alpha'].api_port + 2}"

@@ -156,7 +156,7 @@ def test_a_job_begins_if_no_server_answers(tmp_path):
     variables = {"SLURM_JOB_ID": "1", "SLURM_JOB_LICENSES": "cad:1", "PATH": os.environ["PATH"]}
     licraft = Path(sys.executable).with_name("licraft")
     done = subprocess.run(
-        [licraft, "booking", "slurm", "--server", "http://127.0.0.1:9"],
+        [licraft, "booking", "slurm-job", "--server", "http://127.0.0.1:9"],
         env=variables,
         capture_output=True,
         text=True,

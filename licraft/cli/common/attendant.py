@@ -229,7 +229,9 @@ def _become(command: Sequence[str], mask: Iterable[int]) -> NoReturn:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         _execute(command)
     except FileNotFoundError:
-        say(f"{name}: command not found")
+        quoted = len(command) == 1 and " " in name
+        step = "; give the command and its arguments without quotes around them" if quoted else ""
+        say(f"{name}: command not found{step}")
         status = NOT_FOUND
     except (OSError, ValueError) as error:
         cause = error.strerror if isinstance(error, OSError) else error

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from typing import Any, NoReturn
 
@@ -51,22 +52,34 @@ _STATUSES: tuple[tuple[type[BaseException], int], ...] = (
     (KeyboardInterrupt, INTERRUPTED),
 )
 
-_WHAT_TO_DO: tuple[tuple[type[BaseException], str], ...] = (
-    (
-        NoSeatsAvailable,
-        "`licraft holders` shows who holds them, --wait TIME waits for seats",
-    ),
-    (UnknownFeature, "`licraft features` lists the features of the pool"),
+INSTALL = "`licraft license install FILE` installs one"
+MAJORITY = "more than half of the pool's servers have to run and reach each other: start the others"
+
+_WHAT_TO_DO: tuple[tuple[type[BaseException], str, str], ...] = (
+    (NoSeatsAvailable, "", "`licraft holders` shows who holds them, --wait TIME waits for seats"),
+    (UnknownFeature, "no license is installed", INSTALL),
+    (UnknownFeature, "", "`licraft features` lists the features of the pool"),
+    (PoolUnavailable, "hears no majority", MAJORITY),
+    (PoolUnavailable, "has not joined its pool", MAJORITY),
     (
         PoolUnavailable,
+        "",
         "check that the servers run, and that --server or LICRAFT_SERVERS names them",
     ),
     (
+        LicenseError,
+        "is not signed by a vendor",
+        "ask the vendor for the code again and for its vendor.pub, which servers need in"
+        " `vendor_keys`",
+    ),
+    (
         NotAuthorized,
-        "give an access token with --token-file FILE or in LICRAFT_TOKEN; commands for"
-        " administrators need admin.token",
+        "",
+        "the pool's folder has client.token, and admin.token for administrators: name one with"
+        " --token-file, or put its content into LICRAFT_TOKEN",
     ),
 )
+"""The next step by the kind of an error and words of its message; the first that fits counts."""
 
 _NO_ARGUMENTS: Any = getattr(click.exceptions, "NoArgsIsHelpError", ())
 """From version 8.2, click raises this to show the help of a group without a command."""
@@ -96,12 +109,30 @@ def explain(error: BaseException) -> None:
         error.show()
     elif isinstance(error, click.UsageError):
         where = f" (see `{error.ctx.command_path} --help`)" if error.ctx else ""
-        say(f"{error.format_message()}{where}")
+        say(f"{error.format_message()}{_example(error)}{where}")
     elif isinstance(error, click.ClickException):
         say(error.format_message())
     elif isinstance(error, SettingsError):
         for line in str(error).splitlines():
             say(line)
     else:
-        step = next((text for kind, text in _WHAT_TO_DO if isinstance(error, kind)), "")
+        steps = (
+            s for kind, words, s in _WHAT_TO_DO if isinstance(error, kind) and words in str(error)
+        )
+        step = next(steps, "")
         say(f"{error}; {step}" if step else str(error))
+
+
+def _example(error: click.UsageError) -> str:
+    """The first example of a command's help, if a line lacks words or has too many."""
+    unknown = isinstance(error, click.NoSuchOption) and not error.possibilities
+    extra = error.message.startswith("Got unexpected extra")
+    if not (unknown or extra or isinstance(error, click.MissingParameter)):
+        return ""
+    if error.ctx is None or isinstance(error.ctx.command, click.Group):
+        return ""
+    text = re.sub(r"\\\n\s*", "", error.ctx.command.help or "")
+    found = re.search(
+        rf"^ *(licraft (?:\S+ )?{error.ctx.info_name}\b.*?)(?:  .*)?$", text, re.MULTILINE
+    )
+    return f"{'.' * extra} For example: `{found[1]}`" if found else ""

@@ -27,7 +27,7 @@ def test_a_configuration_is_checked_without_a_start(tmp_path):
     assert "does not belong to cert" in str(fault)
 
 
-@pytest.mark.parametrize("words", [("server", "remove", "beta"), ("checkin", "--host", "ws12")])
+@pytest.mark.parametrize("words", [("server", "remove", "beta"), ("revoke", "--host", "ws12")])
 def test_a_no_at_the_terminal_changes_nothing(words):
     with socket.create_server(("127.0.0.1", 0)) as pool:
         keys, terminal = pty.openpty()

@@ -190,7 +190,7 @@ def test_features_are_chosen_by_their_names_and_their_trouble(show):
     ],
 )
 def test_borrowing_can_go_back_to_the_default(show, client, arguments, limits):
-    done = show("borrowing", "set", "feature-0001", "--only", "beta", *arguments)
+    done = show("seats", "borrowing", "feature-0001", "--at", "beta", *arguments)
     assert done.exit_code == 0, done.output
     assert client.borrowing == [{"server": "beta"} | limits]
 
@@ -198,12 +198,12 @@ def test_borrowing_can_go_back_to_the_default(show, client, arguments, limits):
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (["borrowing", "set", "cad", "--on", "--borrowing", "off"], "give one of them"),
-        (["borrowing", "set", "cad", "--borrowing", "maybe"], "maybe"),
-        (["borrowing", "set", "cad"], "--borrowing"),
-        (["borrowing", "set", "cad", "--threshold", "80"], "as in 0.8"),
-        (["distribution", "set", "cad", "alpha:1,beta:2"], "SERVER:SEATS^SERVER:SEATS"),
-        (["distribution", "set", "cad", "alpha=1"], "SERVER:SEATS^SERVER:SEATS"),
+        (["seats", "borrowing", "cad", "--on", "--borrowing", "off"], "give one of them"),
+        (["seats", "borrowing", "cad", "--borrowing", "maybe"], "maybe"),
+        (["seats", "borrowing", "cad"], "--borrowing"),
+        (["seats", "borrowing", "cad", "--threshold", "80"], "as in 0.8"),
+        (["seats", "distribute", "cad", "alpha:1,beta:2"], "SERVER:SEATS^SERVER:SEATS"),
+        (["seats", "distribute", "cad", "alpha=1"], "SERVER:SEATS^SERVER:SEATS"),
         (["license", "add-code", "LIC1.x", "--distribution", "alpha:1 beta:1"], "without spaces"),
     ],
 )

@@ -69,6 +69,12 @@ def test_the_table_says_what_each_command_says(name):
     assert command.get_short_help_str(100) == COMMANDS[name]
 
 
+def test_the_list_of_servers_loads_nothing_for_their_files():
+    loaded = modules_after("server", "list", "--help")
+    assert "licraft.cli.server_list" in loaded
+    assert not loaded & {"cryptography", "pydantic", "yaml"}
+
+
 def leaves(command, path=()):
     """The commands that are no groups, as they are typed."""
     if not isinstance(command, click.Group):
@@ -114,9 +120,9 @@ def test_help_names_every_command():
         ["exec"],
         ["exec", "--no-such-option", "cad", "true"],
         ["exec", "cad", "--no-such-option", "true"],
-        ["checkin"],
-        ["checkin", "id-1", "--host", "ws12"],
-        ["checkin", "id-1", "--user", "ann"],
+        ["revoke"],
+        ["revoke", "id-1", "--host", "ws12"],
+        ["revoke", "id-1", "--user", "ann"],
         ["status", "--server", "nonsense"],
         ["status", "--server", "http://a/x"],
         ["status", "--token", "t", "--token-file", "t"],
@@ -174,7 +180,7 @@ def test_messages_say_what_to_do_next(capsys):
     explain(SettingsError("node.yaml", ["ttl: too short", "lease: no number"]))
     explain(PoolUnavailable("bad\x1b[2Jnews"))
     lines = capsys.readouterr().err.splitlines()
-    assert lines[0].startswith("licraft: all 5 seats of cad are in use; `licraft authorizations`")
+    assert lines[0].startswith("licraft: all 5 seats of cad are in use; `licraft holders`")
     assert lines[1:3] == [
         "licraft: node.yaml: ttl: too short",
         "licraft: node.yaml: lease: no number",

@@ -52,7 +52,7 @@ def test_who_is_denied_can_wait_or_ask_the_one_who_has_had_a_seat_for_the_longes
     assert told["Wait for it"] == "licraft exec cad -n 2 --wait 1h -- COMMAND"
     assert told["Ask for fewer"] == "1 seat could be had now"
     assert told["Ask for one back"].startswith("bob on ws3 has had 2 seats for ")
-    assert "licraft checkin ID" in told["Administrator"]
+    assert "licraft revoke ID" in told["Administrator"]
 
 
 def test_who_has_a_seat_already_is_told_where_and_not_sent_to_himself():

@@ -1,0 +1,109 @@
+"""The mistakes of a first day: each message names the cause and the next step."""
+
+import asyncio
+import subprocess
+import sys
+
+import pytest
+from click.testing import CliRunner
+from client_fakes import FakePool, Reply
+
+from licraft.cli import run
+from licraft.cli.main import cli
+
+
+def said(line, status):
+    result = CliRunner().invoke(cli, line.split(), prog_name="licraft")
+    assert result.exit_code == status, result.output
+    return result.stderr
+
+
+@pytest.mark.parametrize(
+    ("line", "step"),
+    [
+        ("install acme.lic", "Did you mean 'license install'?"),
+        ("start", "Did you mean 'run'?"),
+        ("help", "Did you mean '--help'?"),
+        ("authorization", "Did you mean 'holders'?"),
+        ("--json status", "Options go behind their command: `licraft status ... --json`"),
+        ("run pool/alpha.yaml", "For example: `licraft run --config pool/alpha.yaml`"),
+        ("exec -- ls -l", "For example: `licraft exec cad -- simulate model.inp`"),
+        ("exec cad", "For example: `licraft exec cad -- simulate model.inp`"),
+        ("holders cad", "(cad). For example: `licraft holders --feature cad`"),
+        ("server drain", "For example: `licraft server drain beta"),
+    ],
+)
+def test_a_wrong_line_is_shown_the_right_one(line, step):
+    assert step in said(line, 2)
+
+
+def test_a_command_in_quotes(server):
+    words = [sys.executable, "-m", "licraft", "exec", "cad", "--", "echo hi"]
+    done = subprocess.run(words, capture_output=True, text=True, check=False)
+    assert done.returncode == 127
+    assert "echo hi: command not found; give the command and its arguments without" in done.stderr
+
+
+@pytest.fixture
+def server(monkeypatch):
+    pool = FakePool(1)
+    monkeypatch.setenv("LICRAFT_SERVERS", pool.urls[0])
+    yield pool.members[0]
+    pool.close()
+
+
+@pytest.mark.parametrize(
+    ("http", "code", "detail", "status", "step"),
+    [
+        (503, "no_quorum", "it hears no majority of the pool", 3, "more than half of the pool's"),
+        (404, "unknown_feature", "no license is installed", 1, "`licraft license install FILE`"),
+        (401, "not_authorized", "no token", 5, "client.token, and admin.token for administrators"),
+    ],
+)
+def test_a_refusal_has_its_remedy(server, http, code, detail, status, step):
+    server.always["/v1/authorizations"] = Reply(
+        http, {"status": http, "code": code, "detail": detail}
+    )
+    assert step in said("checkout cad", status)
+
+
+def test_no_features_for_lack_of_a_license(server):
+    server.always["/v1/features"] = Reply(200, {"features": []})
+    assert "`licraft license install FILE`" in said("features", 0)
+
+
+def test_the_key_of_another_vendor(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    for line, file in {
+        "vendor keygen ours": "log",
+        "vendor keygen theirs": "log",
+        "vendor code --key ours/vendor.key --feature cad --count 1": "cad.code",
+        "vendor file --sequence 1 cad.code": "acme.lic",
+    }.items():
+        (tmp_path / file).write_text(CliRunner().invoke(cli, line.split()).stdout)
+    assert "for its vendor.pub" in said("license verify acme.lic --pub theirs/vendor.pub", 4)
+
+
+def test_a_vendor_key_that_was_not_copied(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    said("init pool", 0)
+    assert "copy vendor.pub there" in said("run --check --config pool/alpha.yaml", 0)
+
+
+def test_a_server_that_is_alone_says_so_once(monkeypatch, caplog):
+    monkeypatch.setattr(run, "_ALONE_S", 0.0)
+    monkeypatch.setattr(run, "_LOOK_S", 0.001)
+    states = ["starting"] * 3
+
+    async def wait():
+        stop = asyncio.Event()
+
+        def state():
+            if len(states) == 1:
+                stop.set()
+            return states.pop()
+
+        await run.until_stopped(state, stop, tell=lambda _: None)
+
+    asyncio.run(wait())
+    assert caplog.text.count("more than half of the pool's servers") == 1
