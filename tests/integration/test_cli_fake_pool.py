@@ -187,12 +187,6 @@ def test_status_shows_the_pool_and_its_trouble(pool):
     assert "cad           4          30          6        0  2027-12-31  valid" in result.stdout
 
 
-def test_status_of_a_server_that_is_alone_says_to_start_the_others(pool):
-    assert licraft("status").stderr == ""
-    pool.members[0].always["/v1/pool"] = Reply(200, POOL | {"state": "starting", "leader": None})
-    assert "start the others" in licraft("status").stderr
-
-
 def test_status_as_json_has_the_pool_s_fields_and_the_features(pool):
     shown = json.loads(licraft("status", "--json").stdout)
     assert shown == {**POOL, "features": [FEATURE], "trouble": ["server beta is down"]}

@@ -4,12 +4,14 @@ import asyncio
 import subprocess
 import sys
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 from client_fakes import FakePool, Reply
 
 from licraft.cli import run
 from licraft.cli.main import cli
+from licraft.wire import LicenseView, PoolView
 
 
 def said(line, status):
@@ -70,6 +72,14 @@ def test_a_refusal_has_its_remedy(server, http, code, detail, status, step):
 def test_no_features_for_lack_of_a_license(server):
     server.always["/v1/features"] = Reply(200, {"features": []})
     assert "`licraft license install FILE`" in said("features", 0)
+
+
+@pytest.mark.parametrize(("state", "leader"), [("starting", None), ("serving", "alpha")])
+def test_status_of_a_server_that_is_alone_says_to_start_the_others(server, state, leader):
+    seen = PoolView("acme", "alpha", state, leader, 0, 0, [], [], LicenseView(0, ""), [], "1")
+    server.always["/v1/pool"] = Reply(200, msgspec.to_builtins(seen))
+    server.always["/v1/features"] = Reply(200, {"features": []})
+    assert ("start the others" in said("status", 0)) is (leader is None)
 
 
 def test_the_key_of_another_vendor(tmp_path, monkeypatch):
