@@ -1,16 +1,34 @@
-"""The bodies of calls about a whole pool: its settings, its audit, the usage log of a lost one."""
+"""The bodies of calls about a whole pool: its settings, its trouble, its logs, a saved state."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
 MAX_TTL_S = 7 * 86400.0
 MAX_CONTACT = 200
+MAIL_ADDRESS = r"^[A-Za-z0-9_.+'-]+@[A-Za-z0-9.-]+$(?!\n)"
+
+Topic = Literal[
+    "servers",
+    "files",
+    "certificates",
+    "clocks",
+    "notices",
+    "licenses",
+    "seats",
+    "policy",
+    "full",
+    "denials",
+    "overdraft",
+    "offline",
+]
+"""The topics of trouble, and from `full` on those of advice."""
 
 _Contact = Annotated[str, Meta(max_length=MAX_CONTACT)]
 _Feature = Annotated[str, Meta(min_length=1, max_length=128)]
+_Address = Annotated[str, Meta(max_length=254, pattern=MAIL_ADDRESS)]
 
 
 class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -18,6 +36,7 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
     People see the pool as `shown_as`, or by its own name if that is empty. They are told to ask
     `contact`, or for some features those in `contacts`; an empty text removes one.
+    No notices are sent on the `muted` topics, and those by mail go to `mail_to`, too.
     """
 
     ttl: Annotated[float, Meta(gt=0, le=MAX_TTL_S)] | None = None
@@ -26,6 +45,37 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     contacts: Annotated[dict[_Feature, _Contact], Meta(max_length=100)] | None = None
     public: bool | None = None
     public_names: bool | None = None
+    muted: Annotated[list[Topic], Meta(max_length=64)] | None = None
+    mail_to: Annotated[list[_Address], Meta(max_length=20)] | None = None
+
+
+class Concern(Struct, frozen=True):
+    """A line of trouble or advice, its topic, and the server or feature that it is `about`."""
+
+    text: str
+    topic: str
+    about: str = ""
+
+
+class SettingChanges(Struct):
+    """The settings in which a saved pool differs from this one, a sentence each."""
+
+    changes: list[str]
+    left_out: list[str]
+
+
+class LogLine(Struct, frozen=True):
+    """One line of a server's own log."""
+
+    time: str
+    level: str
+    text: str
+
+
+class ServerLog(Struct):
+    """`GET /v1/servers/NAME/log`: the last lines since the server's start, the oldest first."""
+
+    lines: list[LogLine]
 
 
 class SavedUsage(Struct, forbid_unknown_fields=True):

@@ -11,7 +11,7 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from licraft.pool_bodies import AskNote
+from licraft.pool_bodies import AskNote, Concern
 from licraft.pool_bodies import AuditLine as AuditLine
 from licraft.pool_bodies import AuditView as AuditView
 from licraft.proof_texts import Proof as Proof
@@ -268,6 +268,7 @@ class PoolView(Struct):
     contacts: dict[str, str] = {}
     public: bool = False
     public_names: bool = False
+    concerns: list[Concern] = []  # the lines of `trouble` and `advice`, each with its topic
 
 
 class OpenBorrow(Struct):

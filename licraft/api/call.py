@@ -20,6 +20,7 @@ from licraft.wire import (
 )
 
 _HARMLESS = ("preview_license", "preview_policy", "ask")
+_NOT_FOR_READERS = ("saved", "server_log")
 
 Ask = Callable[[LicenseServer, Any, Mapping[str, str]], Any]
 """Asks the license server, with the decoded body and the parameters.
@@ -64,7 +65,9 @@ class Call:
     @property
     def others(self) -> Also:
         """`also`, or else the readers if the call changes nothing of the pool."""
-        looks = (self.method == "GET" and self.name != "saved") or self.name in _HARMLESS
+        looks = (
+            self.method == "GET" and self.name not in _NOT_FOR_READERS
+        ) or self.name in _HARMLESS
         return Also.READERS if looks and self.also is Also.NOBODY else self.also
 
     @property

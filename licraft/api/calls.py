@@ -22,6 +22,7 @@ from licraft.api.offline_calls import OFFLINE_CALLS
 from licraft.api.pool_calls import POOL_CALLS
 from licraft.api.queue_calls import QUEUE_CALLS
 from licraft.api.report_calls import REPORT_CALLS
+from licraft.api.service_calls import SERVICE_CALLS
 from licraft.core.outcomes import Code
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
@@ -588,4 +589,4 @@ _CHANGES = (
 )
 
 _OTHERS = (*OFFLINE_CALLS, *BOOKING_CALLS, *QUEUE_CALLS, *DESK_CALLS, *POOL_CALLS, *REPORT_CALLS)
-CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES, *ADMINISTRATOR_CALLS)
+CALLS = (*CLIENT_CALLS, *_OTHERS, *_VIEWS, *_CHANGES, *ADMINISTRATOR_CALLS, *SERVICE_CALLS)

@@ -97,6 +97,7 @@ def _public_pool(pool: PoolView) -> PoolView:
         servers=[msgspec.structs.replace(server, peer="") for server in pool.servers],
         trouble=["there is trouble that an administrator should look at"] if pool.trouble else [],
         advice=[],
+        concerns=[],
     )
 
 

@@ -20,6 +20,7 @@ from licraft.api import (
     offline_calls,
     pool_calls,
     report_calls,
+    service_calls,
 )
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
@@ -251,6 +252,7 @@ EXAMPLES: dict[str, Any] = {
     **pool_calls.EXAMPLES,
     **credentials.EXAMPLES,
     **report_calls.EXAMPLES,
+    **service_calls.EXAMPLES,
     "Readiness": {"ready": True, "state": "serving", "detail": ""},
 }
 

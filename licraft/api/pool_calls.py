@@ -10,7 +10,7 @@ from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
 from licraft.core.outcomes import Code
 from licraft.monitoring.feature_changes import FeatureChanges
-from licraft.pool_bodies import PoolSettings, SavedUsage
+from licraft.pool_bodies import PoolSettings, SavedUsage, SettingChanges
 from licraft.wire import ClockAnswer, PoolView, SavedPool, ShortText
 
 _NOT_COMMITTED = {
@@ -42,7 +42,7 @@ POOL_CALLS = (
         method="PUT",
         path="/v1/pool",
         access=Access.ADMIN,
-        summary="Change the pool's ttl, its name, whom to ask, or what is public; safe to repeat",
+        summary="Change the pool's ttl, name, contacts, public view or notices; safe to repeat",
         ask=lambda server, body, _: server.set_pool(body),
         request=PoolSettings,
         answers={200: PoolView},
@@ -80,6 +80,28 @@ POOL_CALLS = (
         problems={409: (Code.INVALID_REQUEST,), **_NOT_COMMITTED},
     ),
     Call(
+        name="preview_settings",
+        method="POST",
+        path="/v1/saved/preview",
+        access=Access.ADMIN,
+        summary="The settings in which a saved pool differs from this one",
+        ask=lambda server, body, _: server.saved_settings.preview(body),
+        request=SavedPool,
+        answers={200: SettingChanges},
+        problems={},
+    ),
+    Call(
+        name="import_settings",
+        method="PUT",
+        path="/v1/saved/settings",
+        access=Access.ADMIN,
+        summary="Give this pool and its features the settings of a saved one; safe to repeat",
+        ask=lambda server, body, _: server.saved_settings.take(body),
+        request=SavedPool,
+        answers={200: SettingChanges},
+        problems=_NOT_COMMITTED,
+    ),
+    Call(
         name="restore_usage",
         method="PUT",
         path="/v1/saved/usage",
@@ -101,6 +123,7 @@ EXAMPLES: dict[str, Any] = {
         "gone": ["mesh"],
         "index": 812,
     },
+    "SettingChanges": {"changes": ["whom to ask: Erika (was: none)"], "left_out": []},
     "SavedUsage": {"part": 0, "lines": ""},
     "SavedPool": {"pool": "acme", "time": "2026-11-21T12:00:00Z", "state": "..."},
 }

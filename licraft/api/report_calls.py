@@ -11,7 +11,7 @@ from licraft.api.call import Call, Parameter
 from licraft.core.outcomes import Code
 from licraft.monitoring.use_sheet import Counting, UseSheet
 
-_Span = Literal["30d", "12m", "yesterday"]
+_Span = Literal["7d", "30d", "12m", "18m", "yesterday"]
 _Day = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$(?!\n)")]
 _Zone = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_+/-]{1,64}$(?!\n)")]
 
@@ -42,7 +42,7 @@ FIELDS = {
     "UseSheet.notes": "The gaps in the usage log, a sentence each",
     "UseSheet.steps": "The days that the log has, or of over 70 the months; none if it has none",
     "UseSheet.csv": "The features for spreadsheets, with all columns of a usage report",
-    "UseSheet.denials": "Those of the days that were given, else of yesterday; null if not known",
+    "UseSheet.denials": "Those of 7 days or the given ones, else of yesterday; null if not known",
     "FeatureNeed.licensed": "The seats that are licensed today; null if the feature is gone",
     "FeatureNeed.peak": "The most seats in use at one time",
     "FeatureNeed.wanted": "The most seats in use, waited for or denied at one time",

@@ -44,6 +44,8 @@ def saved_part(state: PoolState) -> PoolState:
         contacts=dict(state.contacts),
         public=state.public,
         public_names=state.public_names,
+        muted=state.muted,
+        mail_to=state.mail_to,
         rights=rights,
         kept=kept,
         bookings={

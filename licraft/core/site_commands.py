@@ -48,6 +48,18 @@ class SetPool(Command):
     contacts: tuple[tuple[str, str], ...] = ()
     public: bool | None = None
     public_names: bool | None = None
+    muted: tuple[str, ...] | None = None
+    mail_to: tuple[str, ...] | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class SignalServer(Command):
+    """Note in the audit that a server is told `to` reload, restart or stop; change nothing."""
+
+    SINCE: ClassVar[int] = 3
+
+    server: str
+    to: str
 
 
 @dataclass(frozen=True, slots=True)

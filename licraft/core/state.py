@@ -171,6 +171,10 @@ class PoolState:
     """Whether they may see the names of users and machines, too."""
     administrators: dict[str, Administrator] = field(default_factory=dict, metadata=since(3))
     """By name. They are not saved with the pool: a withdrawn token must not come back."""
+    muted: tuple[str, ...] = field(default=(), metadata=since(3))
+    """The topics of trouble and advice on which no notices are sent."""
+    mail_to: tuple[str, ...] = field(default=(), metadata=since(3))
+    """The addresses that get notices by mail, beside those in the leader's configuration."""
 
     @property
     def relied_s(self) -> float:

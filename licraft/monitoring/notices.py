@@ -26,10 +26,12 @@ class NoticeView(Struct):
 class NoticeList(Struct):
     """`GET /v1/notices`: the channels of the answering server, and the notices of the pool.
 
-    The `leader` sends notices, by its own channels.
+    The `leader` sends notices, by its own channels. `muted` and `mail_to` are the pool's settings.
     """
 
     server: str
     leader: str | None
     channels: list[ChannelView]
     notices: list[NoticeView]
+    muted: list[str] = []
+    mail_to: list[str] = []

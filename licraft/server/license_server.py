@@ -39,6 +39,9 @@ from licraft.server.administration.kept_seats import KeptSeats
 from licraft.server.administration.policy_trials import PolicyTrials
 from licraft.server.administration.queue import QUESTION as QUEUE
 from licraft.server.administration.queue import PoolQueue
+from licraft.server.administration.saved_settings import SavedSettings
+from licraft.server.administration.services import QUESTION as SERVICE
+from licraft.server.administration.services import Services
 from licraft.server.administration.told_trouble import QUESTION as TROUBLE
 from licraft.server.administration.trouble import Trouble
 from licraft.server.administration.use_reports import UseReports
@@ -343,6 +346,8 @@ class LicenseServer:
         self.install_policy = changes.install_policy
         self.restore_usage = self._earlier_usage.restore
         self.restore = changes.restore
+        self.saved_settings = SavedSettings(here, changes)
+        self.services = Services(here, lease, changes)
         self.add_code = changes.add_code
         self.set_clock = changes.set_clock
         self.set_pool = changes.set_pool
@@ -498,6 +503,8 @@ class LicenseServer:
             return self._exchange.take(server, body)
         if body.startswith(TROUBLE):
             return self._told_trouble.take(server, body)
+        if body.startswith(SERVICE):
+            return self.services.answer(body)
         if body.startswith(USAGE):
             return await self._earlier_usage.answer(server, body)
         if body.startswith(RETURNS):

@@ -36,6 +36,7 @@ from licraft.replication.pysyncobj_engine import (
     start_engine,
     stop_process,
 )
+from licraft.server.administration.own_process import OwnProcess
 from licraft.server.config import ServerConfig
 from licraft.server.license_server import LicenseServer
 from licraft.server.log.replicated_state import ReplicatedState
@@ -45,6 +46,7 @@ log = logging.getLogger(__name__)
 
 _COLLECT_S = 1.0
 _FULL_EVERY = 3600
+_PROCESS = OwnProcess()
 
 
 class RunningServer:
@@ -97,6 +99,7 @@ async def start_server(settings: Settings) -> RunningServer:
 
     It starts without the files of vendor keys and the license file, if they do not exist yet.
     """
+    logging.root.addHandler(_PROCESS)
     _prepare(settings.data_dir)
     is_new = not (settings.data_dir / JOURNAL_NAME).exists()
     log.info("data_dir %s %s", settings.data_dir, "is new" if is_new else "has data")
@@ -158,6 +161,7 @@ async def start_server(settings: Settings) -> RunningServer:
     except BaseException:
         await engine.close()
         raise
+    server.services.process = _PROCESS
     copied = False
     with suppress(OSError):  # A full disk does not matter here.
         copied = was_copied(settings.data_dir)

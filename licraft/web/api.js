@@ -39,6 +39,7 @@ export class Refused extends Error {
     super(problem.detail || problem.title || `the server answered ${status}`);
     this.status = status;
     this.code = problem.code || "";
+    this.field = problem.field || "";
   }
 }
 

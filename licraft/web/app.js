@@ -9,13 +9,15 @@ import { Done } from "./done.js";
 import { followServers } from "./elsewhere.js";
 import { Everybody } from "./everybody.js";
 import { Features } from "./features.js";
-import { Found } from "./found.js";
+import { Found, Hints, Silent } from "./found.js";
 import { Header, poolName } from "./header.js";
 import { headline } from "./headline.js";
 import { effect, html, printable, render, signal } from "./library.js";
 import { Log } from "./log.js";
 import { Policy } from "./policy.js";
 import { Say } from "./say.js";
+import { sought } from "./search.js";
+import { ServerView } from "./servers.js";
 import { Settings } from "./settings.js";
 import { askForToken, SignIn } from "./signin.js";
 import { asOf, begin, pool, silentSince } from "./state.js";
@@ -24,9 +26,11 @@ import { follow } from "./stream.js";
 const SEARCHED = 2;
 
 function Now() {
-  const find = (view.value.find || "").trim();
-  return html`<${Say} brief=${find.length >= SEARCHED} />
-    ${find.length >= SEARCHED && html`<${Found} search=${find} />`}
+  const searches = (view.value.find || "").trim().length >= SEARCHED;
+  const { text, field, is } = sought.value;
+  return html`<${Say} brief=${searches} />
+    ${is.includes("silent") ? html`<${Silent} />` : (field || text.length >= SEARCHED) && html`<${Found} search=${text} field=${field} />`}
+    ${searches && html`<${Hints} />`}
     <${Features} />
     <div class="below" tabindex="-1"><${Servers} /><${Events} /></div>`;
 }
@@ -51,6 +55,7 @@ const VIEWS = new Map([
   ["holders", [Everybody, () => true]],
   ["use", [Use, () => true]],
   ["policy", [Policy, seesFiles]],
+  ["servers", [ServerView, () => true]],
   ["log", [Log, mayAudit]],
   ["settings", [Settings, mayAudit]],
 ]);

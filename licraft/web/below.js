@@ -1,6 +1,6 @@
 // Below the features: the servers, the license file, borrows, and what happens.
 
-import { address } from "./address.js";
+import { address, view } from "./address.js";
 import { mayAudit, mayChange } from "./api.js";
 import { askToDrain } from "./changes.js";
 import { isHeard } from "./headline.js";
@@ -34,7 +34,7 @@ export const ServerList = ({ all }) =>
   html`<ul class="lines servers">
     ${all.map(
       (server) => html`<li key=${server.name}>
-        <b>${server.name}</b>
+        <a href=${address({ page: "servers", of: server.name })}><b>${server.name}</b></a>
         <${State} server=${server} />
         <span class="soft end">${figure(server.in_use)} of ${figure(server.allocated)} in use</span>
         ${mayChange() && granting.value && ["up", "draining"].includes(server.state) && html`<${Drain} server=${server} />`}
@@ -111,6 +111,7 @@ export function Events() {
       </p>`
     }
     ${mayAudit() && html`<p class="small"><a href=${address({ page: "use", span: "yesterday" })}>Yesterday's denials</a></p>`}
+    ${!view.value.wall && html`<p class="small unprinted"><a href=${address({ wall: 1 })}>The view for a screen on the wall</a></p>`}
   </section>`;
 }
 

@@ -21,12 +21,22 @@ rules:
 #   seats: 10
 `;
 
-const numbered = (text, number) =>
+/** The text of a policy with another number. */
+export const numbered = (text, number) =>
   NUMBER.test(text) ? text.replace(NUMBER, `number: ${number}`) : `number: ${number}\n${text}`;
 
 const install = (text, anyway) => ask("v1/policy", { method: "PUT", body: { text, anyway } });
 
 export const askForPolicy = (installed) => open(() => html`<${Editor} installed=${installed} />`);
+
+/** The likely mistakes of a policy that was tried, and the holders that it would refuse. */
+export const Refusals = ({ found }) => [
+  found.doubts.map(({ line, detail }) => html`<p class="wait">Line ${line}: ${detail}</p>`),
+  found.rules.map(
+    ({ line, rule, refused }) =>
+      refused.length > 0 && html`<p>Line ${line}, ${rule}, would refuse <b>${listed(refused, NAMED)}</b>.</p>`,
+  ),
+];
 
 function Editor({ installed }) {
   const first = installed.number ? numbered(installed.text, installed.number + 1) : EXAMPLE;
@@ -49,12 +59,7 @@ function Editor({ installed }) {
     </label>
     <div class="difference" role="status" tabindex="0">
       ${!found && html`<p class=${fault ? "bad" : "soft"}>${fault || "Trying it…"}</p>`}
-      ${found?.doubts.map(({ line, detail }) => html`<p class="wait">Line ${line}: ${detail}</p>`)}
-      ${refusing.map(
-        ({ line, rule, refused }) => html`<p>
-          Line ${line}, ${rule}, would refuse <b>${listed(refused, NAMED)}</b>.
-        </p>`,
-      )}
+      ${found && html`<${Refusals} found=${found} />`}
       ${
         found &&
         html`<p class="soft">

@@ -7,6 +7,7 @@ import { Feature } from "./feature.js";
 import { Filters } from "./filters.js";
 import { batch, html, signal } from "./library.js";
 import { endsSoon, FILTERS, order, ORDERS, passing, reading } from "./order.js";
+import { sought } from "./search.js";
 import { feature, featuresRead, granting, offline, unused, wanted } from "./state.js";
 import { count, figure, lastDay } from "./words.js";
 
@@ -63,12 +64,13 @@ export function Features() {
   const found = passing.value;
   const names = whole.value ? [...found] : found.slice(0, AT_ONCE);
   if (!names.includes(chosen) && order.value.includes(chosen)) names.unshift(chosen);
-  if (find && !show && !names.length) return null;
+  const typed = sought.value.is.find((name) => FILTERS.has(name));
+  if (find && !show && !typed && !names.length) return null;
   const none = order.value.length
     ? "No feature passes this filter."
     : "No feature is licensed yet.";
   const labels = Object.fromEntries([...FILTERS].map(([name, [label]]) => [name, label]));
-  return html`<${Filters} all=${labels}>
+  return html`<${Filters} all=${labels} typed=${typed}>
       <select aria-label="Order of the features" value=${sort} onChange=${(event) => adjust({ sort: event.target.value })}>
         ${[...ORDERS].map(([name, [label]]) => html`<option value=${name}>${label}</option>`)}
       </select>

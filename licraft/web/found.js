@@ -11,21 +11,24 @@ import { Denied } from "./denied.js";
 import { Holders, useHolders } from "./holders.js";
 import { Bookings, Offline, useBookings, useOffline } from "./kept.js";
 import { html } from "./library.js";
-import { passing } from "./order.js";
+import { FILTERS, passing } from "./order.js";
 import { Person, Stranger } from "./person.js";
 import { usePolicy } from "./policy.js";
+import { sought } from "./search.js";
 import { pool } from "./state.js";
 import { useQueue, Waiters } from "./waiting.js";
 
 /** So many users and machines get a sentence each. */
 const ANSWERED = 3;
 
-export function Found({ search }) {
-  const sought = search.toLowerCase();
-  const has = (text) => Boolean(text?.toLowerCase().includes(sought));
-  const fits = ({ client }) => has(client?.user) || has(client?.host);
+/** With a `field`, "user" or "host", the `search` is a whole name in it. */
+export function Found({ search, field }) {
+  const small = search.toLowerCase();
+  const has = (text) => (field ? text?.toLowerCase() === small : Boolean(text?.toLowerCase().includes(small)));
+  const fields = field ? [field] : ["user", "host"];
+  const fits = ({ client }) => fields.some((one) => has(client?.[one]));
   const [holders, queue, offline, bookings] = [
-    useHolders("", search),
+    useHolders("", search, { field }),
     useQueue(),
     useOffline(),
     useBookings(),
@@ -39,19 +42,20 @@ export function Found({ search }) {
     offline: offline.found?.seats.filter(fits) ?? [],
     booked: bookings.found?.bookings.filter(fits) ?? [],
   };
-  const servers = pool.value.servers.filter(({ name }) => has(name));
+  const servers = pool.value.servers.filter(({ name }) => !field && has(name));
   const lines = (policy.found?.text ?? "").split("\n").map((text, at) => ({ id: at + 1, text }));
-  const people = named(Object.values(known).flat(), has);
-  const exact = people.filter(({ name }) => name.toLowerCase() === sought);
+  const people = named(Object.values(known).flat(), fields, has);
+  const exact = people.filter(({ name }) => name.toLowerCase() === small);
   const answered = exact.length ? exact : people.length <= ANSWERED ? people : [];
   const read =
     denials.value && [holders, queue, offline, bookings].every((one) => one.found && !one.fault);
   const other = servers.length > 0 || passing.value.length > 0;
   const stranger =
-    read && !exact.length && !other && !holders.found.truncated && people.length <= ANSWERED;
+    field !== "host" && read && !exact.length && !other && !holders.found.truncated && people.length <= ANSWERED;
   return html`<section class="box found" aria-label="What was found">
     <div aria-live="polite">
       ${stranger && html`<${Stranger} key=${search} name=${search} />`}
+      ${field === "host" && read && !people.length && html`<p>No machine called “<bdi>${search}</bdi>” has seats, waits, or was denied of late.</p>`}
       ${answered.map(
         (one) => html`<${Person}
           key=${one.field + one.name}
@@ -69,20 +73,40 @@ export function Found({ search }) {
     <${Denied} all=${known.denied} withFeature />
     <${Offline} asked=${offline} test=${fits} withFeature />
     <${Bookings} asked=${bookings} test=${(one) => fits(one) || has(one.id)} withFeature />
-    ${known.holds.length > 0 && html`<h3>Seats of all with “${search}” in their name, machine or program</h3>`}
+    ${known.holds.length > 0 && html`<h3>${field ? `Seats of ${search}` : `Seats of all with “${search}” in their name, machine or program`}</h3>`}
     ${seesNames() && html`<${Holders} asked=${holders} label="Who was found" />`}
     ${servers.length > 0 && html`<${Servers} all=${servers} />`}
     <${Cards}
       title="In the policy"
-      all=${lines.filter(({ text }) => has(text))}
+      all=${lines.filter(({ text }) => text.toLowerCase().includes(small))}
       card=${({ id, text }) => html`<a href=${address({ page: "policy", lines: id })}>Line ${id}</a>: ${text.trim()}`}
     />
   </section>`;
 }
 
+/** The answer to `is:silent`: the programs that have missed heartbeats. */
+export function Silent() {
+  const { text, field } = sought.value;
+  return html`<section class="box found" aria-label="What was found">
+    <h3>Silent programs</h3>
+    <${Holders} asked=${useHolders("", text, { all: true, field })} label="Who was found" none="No program is silent." onlySilent />
+  </section>`;
+}
+
+const TYPED = [...FILTERS.keys(), "silent"].filter(Boolean);
+
+/** The filters that can be typed, and those of the search that are none. */
+export function Hints() {
+  const unknown = sought.value.is.find((name) => !TYPED.includes(name));
+  return html`<p class="hints soft">
+    ${unknown && html`<span class="wait">“is:${unknown}” is no filter. </span>`}Filters can be typed:
+    ${TYPED.map((name) => html` <a href=${address({ find: `is:${name}` })}>is:${name}</a>,`)} user:NAME, host:NAME
+  </p>`;
+}
+
 /** The users and machines of some entries whose names pass a test, each once. */
-function named(entries, test) {
-  return ["user", "host"].flatMap((field) =>
+function named(entries, fields, test) {
+  return fields.flatMap((field) =>
     [...new Set(entries.map(({ client }) => client?.[field]))]
       .filter(test)
       .map((name) => ({ field, name })),

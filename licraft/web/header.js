@@ -29,6 +29,7 @@ export function Header() {
     ["holders", "Holders"],
     mayAudit() && ["use", "Use"],
     seesFiles() && ["policy", "Policy"],
+    mayAudit() && ["servers", "Servers"],
     mayAudit() && ["log", "Log"],
     mayAudit() && ["settings", "Settings"],
   ].filter(Boolean);
@@ -55,6 +56,7 @@ export function Header() {
         />`
     }
     <${Live} />
+    ${wall && html`<a class="soft small leave" href=${address({ ...view.value, wall: "" })}>Leave the wall view</a>`}
     ${!wall && signed && name && html`<small>${name}${role.value === READER && ", reads"}</small>`}
     ${!wall && !mayChange() && html`<button onClick=${askForToken}>${signed ? "Another token" : "Sign in"}</button>`}
     ${!wall && signed && html`<button onClick=${signOut}>Sign out</button>`}

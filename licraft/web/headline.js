@@ -27,6 +27,12 @@ const say = (names, one, many) => `${listed(names)} ${names.length > 1 ? many : 
 /** How many more servers may fail. */
 const spare = (servers) => servers.filter(isUp).length - (Math.floor(servers.length / 2) + 1);
 
+/** Whether the others are a majority without a server. */
+export function mayEnd(name) {
+  const servers = pool.value.servers.filter(counts);
+  return 2 * servers.filter((one) => one.name !== name && isHeard(one)).length > servers.length;
+}
+
 /** `bad` is the trouble, `rest` what else the sentence says; without trouble it is all `rest`. */
 export function headline() {
   const { server, leader, license } = pool.value;

@@ -19,12 +19,12 @@ const WHOLE_EACH_MS = 30_000;
 
 /**
  * The holders, read anew when something happens to them: those of the longest standing, until
- * somebody calls `showAll` or `all` are needed.
+ * somebody calls `showAll` or `all` are needed. With a `field` the `search` is a whole name in it.
  */
-export function useHolders(feature, search, { all = false } = {}) {
+export function useHolders(feature, search, { all = false, field = "" } = {}) {
   const topic = JSON.stringify([feature, search]);
   const [wholeOf, setWholeOf] = useState("");
-  const whole = all || wholeOf === topic || Boolean(view.value.by);
+  const whole = all || Boolean(field) || wholeOf === topic || Boolean(view.value.by);
   const query = new URLSearchParams({
     ...(!whole && { limit: FIRST }),
     ...(feature && { feature }),
@@ -38,7 +38,12 @@ export function useHolders(feature, search, { all = false } = {}) {
     ...(long && { each: WHOLE_EACH_MS }),
   });
   if (long !== asked.found?.authorizations.length > 5 * FIRST) setLong(!long);
-  return { ...asked, long, showAll: !whole && (() => setWholeOf(topic)) };
+  const found = useMemo(() => {
+    if (!field || !asked.found) return asked.found;
+    const own = ({ client }) => client[field]?.toLowerCase() === search.toLowerCase();
+    return { ...asked.found, authorizations: asked.found.authorizations.filter(own) };
+  }, [asked.found, field]);
+  return { ...asked, found, long, showAll: !whole && (() => setWholeOf(topic)) };
 }
 
 /** For how many seconds a program was not heard, by its server's clock, if that is unusually long. */
@@ -100,6 +105,12 @@ function columns(asOf, withFeature) {
       value: (one) => Date.parse(one.granted_at),
       cell: (one) =>
         html`${moment(one.granted_at)}<${Why} id=${one.id} silent=${silence(one, asOf)} />`,
+    },
+    withFeature && {
+      title: "Last heard",
+      kind: "heard wide",
+      value: (one) => Date.parse(one.last_heartbeat),
+      cell: (one) => html`<span class="soft">${moment(one.last_heartbeat)}</span>`,
     },
     { title: "Seats", kind: "number seats", value: (one) => one.count, cell: (one) => one.count },
     seesNames() && {

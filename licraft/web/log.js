@@ -1,8 +1,10 @@
 // The view of the audit log: the last changes by administrators, the newest first.
 
-import { adjust, view } from "./address.js";
+import { address, adjust, view } from "./address.js";
+import { mayChange } from "./api.js";
 import { Unread, useAsked } from "./asked.js";
 import { html, useMemo } from "./library.js";
+import { pool } from "./state.js";
 import { Table } from "./table.js";
 import { count, figure, moment } from "./words.js";
 
@@ -22,7 +24,11 @@ const COLUMNS = [
   },
   text("Who", "who", "wraps"),
   text("From", "where", "wide"),
-  text("What", "what", "wraps what"),
+  {
+    ...text("What", "what", "wraps what"),
+    cell: ({ what, before }) =>
+      html`<bdi title=${what}>${what}</bdi>${before && html` <small class="soft">(before: <bdi>${before}</bdi>)</small>`}`,
+  },
   text("Outcome", "outcome", "wraps"),
 ];
 
@@ -34,6 +40,12 @@ export function Log() {
     [found],
   );
   return html`<h1 class="heading">Changes by administrators</h1>
+    ${
+      mayChange() &&
+      html`<nav class="filters" aria-label="Logs of the servers">
+        ${pool.value.servers.map(({ name }) => html`<a href=${address({ page: "servers", of: name })}>Log of ${name}</a>`)}
+      </nav>`
+    }
     <section class="box everybody">
       <${Unread} asked=${asked} what="the audit log" />
       ${

@@ -1,49 +1,74 @@
-// Leads from a line of trouble or advice to the place where it is mended.
+// The lines of trouble and advice. Each leads to the place where it is mended, by its topic.
 
 import { address } from "./address.js";
 import { mayAudit, mayChange, seesFiles } from "./api.js";
 import { askToSetClock } from "./changes.js";
 import { html } from "./library.js";
 import { askForLicense } from "./license.js";
-import { names, pool } from "./state.js";
+import { pool } from "./state.js";
+import { dated } from "./words.js";
 
 const link = (text, to) => html`<a href=${address(to)}>${text}</a>`;
-const button = (text, act) => mayChange() && html`<button onClick=${act}>${text}</button>`;
+const server = ({ about }) => link(`Open ${about}`, { page: "servers", of: about });
+const toBuy = () => mayAudit() && link("See how many to buy", { page: "use" });
 
-/** A line's words, and the way for it. The first way that this role may go counts. */
-const WAYS = [
-  [
-    /^policy \d+(?:, line (\d+))?/,
-    ([, lines]) => seesFiles() && link("Open the policy", { page: "policy", lines }),
-  ],
-  [/set-clock/, () => button("Set the clock", () => askToSetClock(pool.value.server))],
-  [/not told of trouble/, () => mayAudit() && link("Test the notices", { page: "settings" })],
-  [
-    /^(full for long|overdraft in use):/,
-    () => mayAudit() && link("See how many to buy", { page: "use" }),
-  ],
-  [/^full for long:/, () => link("Show the full features", { show: "full" })],
-  [/^denials rise:/, () => link("Show the denials", { show: "denied", sort: "denied" })],
-  [/^offline while/, () => link("Show the offline seats", { show: "offline" })],
-  [/of (\S+) may be used beyond/, ([, feature]) => link(`Open ${feature}`, { feature })],
-  [/goes on from its state/, () => mayAudit() && link("Open the log", { page: "log" })],
-  [
-    /\): expires |vendor|no license|license file|: .*\b(license|codes?)\b/,
-    () => button("Install or add", askForLicense),
-  ],
-];
+/** Each topic that the servers know: its name for people, and the way for a line. */
+export const TOPICS = new Map([
+  ["servers", ["A server is down, drained, or joins", server]],
+  ["files", ["A server's configuration, tokens or disk", server]],
+  ["certificates", ["A certificate ends", server]],
+  ["clocks", ["A clock is wrong", clock]],
+  ["notices", ["A channel for notices fails", notices]],
+  ["licenses", ["A license ends, or does not count", license]],
+  ["seats", ["More seats are used than licensed", seats]],
+  ["policy", ["The policy has a fault", policy]],
+  ["full", ["Advice: full for long", () => toBuy() || link("Show the full features", { show: "full" })]],
+  ["denials", ["Advice: denials rise", () => link("Show the denials", { show: "denied", sort: "denied" })]],
+  ["overdraft", ["Advice: an overdraft is in use", () => toBuy() || link("Show the features", { sort: "used" })]],
+  ["offline", ["Advice: offline while others lack seats", () => link("Show the offline seats", { show: "offline" })]],
+]);
 
-export function Mend({ line }) {
-  for (const [words, way] of WAYS) {
-    const match = words.exec(line);
-    const found = match && way(match);
-    if (found) return found;
-  }
-  // Any other line leads to the first server or feature that it names.
-  const servers = pool.value.servers.map(({ name }) => name);
-  for (const word of line.split(/[\s,:;]+|'s\b/)) {
-    if (servers.includes(word)) return link(`Open ${word}`, { find: word });
-    if (names.value.includes(word)) return link(`Open ${word}`, { feature: word });
-  }
-  return null;
+/** The pool's clock can only be set back, and only by that of the server that is asked. */
+function clock(line) {
+  const may = mayChange() && line.about === pool.value.server && line.text.includes("set-clock");
+  return may ? html`<button onClick=${() => askToSetClock(line.about)}>Set the clock</button>` : server(line);
 }
+
+function notices(line) {
+  return mayChange() && line.about === pool.value.server
+    ? link("Test the notices", { page: "settings" })
+    : server(line);
+}
+
+function license() {
+  if (mayChange()) return html`<button onClick=${askForLicense}>Install or add</button>`;
+  return link("Show the features", { sort: "ends" });
+}
+
+function seats({ about }) {
+  if (about) return link(`Open ${about}`, { feature: about });
+  return mayAudit() && link("Open the log", { page: "log" });
+}
+
+function policy({ text }) {
+  const lines = /^policy \d+, line (\d+)/.exec(text)?.[1];
+  return seesFiles() && link("Open the policy", { page: "policy", lines });
+}
+
+/** The lines of the pool. Guests, and servers of older releases, have no topics. */
+export function concerns() {
+  const { concerns: all = [], trouble = [], advice = [] } = pool.value;
+  const known = new Map(all.map((line) => [line.text, line]));
+  const line = (kind) => (text) => ({ text, ...known.get(text), kind });
+  return [...trouble.map(line("")), ...advice.map(line("advice"))];
+}
+
+/** A list of some `concerns`; `leads` says which of them get their way. */
+export const Concerns = ({ all, leads = () => true }) =>
+  html`<ul class="trouble">
+    ${all.map(
+      (line) => html`<li class=${line.kind} key=${line.text}>
+        ${dated(line.text)} ${leads(line) && TOPICS.get(line.topic)?.[1](line)}
+      </li>`,
+    )}
+  </ul>`;

@@ -3,6 +3,7 @@
 import { view } from "./address.js";
 import { deniedToday, times } from "./denials.js";
 import { computed, effect, signal } from "./library.js";
+import { sought } from "./search.js";
 import { features, offline, unused, used, wanted } from "./state.js";
 
 const SETTLED_MS = 10_000;
@@ -19,6 +20,7 @@ export const FILTERS = new Map([
   ["full", ["Full", (seats) => seats.deployed && !unused(seats)]],
   ["denied", ["Denied today", denied]],
   ["ends", ["Ends soon", (seats) => endsSoon(seats) || seats.status === "expired"]],
+  ["expired", ["Expired", (seats) => seats.status === "expired"]],
   ["offline", ["Offline", offline]],
   ["unused", ["Unused", (seats) => !used(seats)]],
 ]);
@@ -66,10 +68,12 @@ effect(() => {
 
 /** The names that pass the filter and the search, in their order. */
 export const passing = computed(() => {
-  const find = (view.value.find || "").trim().toLowerCase();
-  const named = order.value.filter((name) => name.toLowerCase().includes(find));
-  if (!view.value.show) return named;
-  const passed = features.value.filter(chosen(FILTERS, view.value.show));
+  const { words, field, is } = sought.value;
+  const tests = [view.value.show, ...is].filter((name) => name && FILTERS.has(name));
+  if (!words && !tests.length && (field || is.length)) return [];
+  const named = order.value.filter((name) => name.toLowerCase().includes(words.toLowerCase()));
+  if (!tests.length) return named;
+  const passed = features.value.filter((seats) => tests.every((name) => chosen(FILTERS, name)(seats)));
   const names = new Set(passed.map((seats) => seats.feature));
   return named.filter((name) => names.has(name));
 });

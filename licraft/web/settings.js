@@ -1,9 +1,10 @@
-// The view of the pool's settings: whom to ask, what guests see, administrators and notices.
+// The view of the pool's settings: whom to ask, what guests see, administrators, notices, export.
 
 import { address } from "./address.js";
 import { Administrators } from "./administrators.js";
 import { ask, mayChange } from "./api.js";
 import { Contact } from "./contact.js";
+import { Definitions } from "./definitions.js";
 import { Change, open } from "./dialog.js";
 import { html } from "./library.js";
 import { Notices } from "./notices.js";
@@ -30,7 +31,8 @@ export const Settings = () =>
       <p class="small"><a href=${address({ wall: 1 })}>The view for a screen on the wall</a></p>
     </section>
     <section class="box side"><${Administrators} /></section>
-    <section class="box side"><${Notices} /></section>`;
+    <section class="box side"><${Notices} /></section>
+    <section class="box side"><${Definitions} /></section>`;
 
 function askForSight() {
   const before = sight();

@@ -4,6 +4,7 @@
 import { ask, findRole, heardWithin, mayLook } from "./api.js";
 import { now, pause } from "./clock.js";
 import { batch, computed, effect, signal } from "./library.js";
+import { seatsOf } from "./words.js";
 
 const EACH_MS = 1000;
 const SILENT_MS = 3000;
@@ -13,6 +14,8 @@ const HISTORY_MS = 20_000;
 /** A server needs a tenth of a second to look at 4,000 features: it is asked for them each 4 s. */
 const EACH_PER_FEATURE_MS = 1;
 const HISTORY_PER_FEATURE_MS = 60;
+/** A longer queue is not read each second. */
+const MOST_QUEUED = 200;
 const HOUR_MS = 3_600_000;
 
 export const pool = signal(null);
@@ -44,12 +47,33 @@ export function feature(name) {
 
 export const features = computed(() => names.value.map((name) => feature(name).value));
 
-/** The seats that requests wait for, in the whole pool. */
-export const wanted = (seats) =>
+/** The seats that servers try to get. A program that asks anew is in them twice for a moment. */
+const lacking = (seats) =>
   Math.max(
     seats.waiting,
     seats.borrowing.open.reduce((sum, borrow) => sum + borrow.need, 0),
   );
+
+/** The seats of each feature's queue, which has each program once; empty unless it is known whole. */
+const queued = signal([]);
+const inQueue = computed(() => new Map(queued.value));
+
+/** The seats that requests wait for, in the whole pool. */
+export const wanted = (seats) =>
+  lacking(seats) && (inQueue.value.get(seats.feature) ?? lacking(seats));
+
+async function readQueue() {
+  let told = { waiting: [], silent: [] };
+  try {
+    if (features.peek().some(lacking) && !tooMany()) told = await ask("v1/queue");
+  } finally {
+    const whole = told.waiting.length === told.total && !told.silent.length;
+    const all = Map.groupBy(whole ? told.waiting : [], (one) => one.feature);
+    replace(queued, [...all].map(([name, some]) => [name, seatsOf(some)]));
+  }
+}
+
+const tooMany = () => features.peek().reduce((sum, seats) => sum + lacking(seats), 0) > MOST_QUEUED;
 
 /** The seats that are used offline. */
 export const offline = (seats) => seats.commuters - seats.booked;
@@ -75,6 +99,7 @@ export function begin() {
   keep(refresh, () => Math.max(EACH_MS, EACH_PER_FEATURE_MS * names.value.length), {
     old: featuresOld,
   });
+  keep(readQueue, () => EACH_MS);
   keep(readPast, () => Math.max(HISTORY_MS, HISTORY_PER_FEATURE_MS * names.value.length), {
     due: () => mayLook() && featuresRead.value,
   });
@@ -131,7 +156,7 @@ function replace(target, value) {
  * Read something again and again while it is `due` and somebody looks. After a failure, or a time in
  * the background or in sleep, the signal `old` has the time of the last answer; else it has 0.
  */
-async function keep(read, rest, { due = mayLook, old = signal(0) }) {
+async function keep(read, rest, { due = mayLook, old = signal(0) } = {}) {
   let readAt = 0;
   for (;;) {
     if (readAt && !due()) old.value = readAt;

@@ -6,24 +6,30 @@ const ALL_DRAWN = 200;
 /** The height of a row in a long table, as in style.css. */
 const ROW_PX = 40;
 /** The drawn rows change in steps of so many, and one step more lies above and below. */
-const STEP = 8;
+const STEP = 4;
 
 const collator = new Intl.Collator("en", { numeric: true });
 const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b));
 
 /**
  * A column has a `title` and a `cell`, maybe a `kind` (its class) and a `value` to sort by. `sort` is a
- * title in lower case, with a minus before it for the other way round.
+ * title in lower case, with a minus before it for the other way round. A `whole` table has all
+ * rows drawn, so they may differ in height.
  */
-export function Table({ label, columns, rows, sort, onSort }) {
+export function Table({ label, columns, rows, sort, onSort, whole = false }) {
   const [step, setStep] = useState(0);
+  const [height, setHeight] = useState(0);
+  const scrolled = ({ target }) => {
+    setStep(Math.floor(target.scrollTop / ROW_PX / STEP));
+    setHeight(target.clientHeight);
+  };
   const sorted = useMemo(() => {
     const value = columns.find((column) => name(column) === sort.replace(/^-/, ""))?.value;
     const way = sort.startsWith("-") ? -1 : 1;
     return value ? rows.toSorted((a, b) => way * compare(value(a), value(b))) : rows;
   }, [rows, sort]);
-  const long = rows.length > ALL_DRAWN;
-  const drawn = long ? Math.ceil(innerHeight / ROW_PX) + 3 * STEP : rows.length;
+  const long = !whole && rows.length > ALL_DRAWN;
+  const drawn = long ? Math.ceil((height || innerHeight) / ROW_PX) + 3 * STEP : rows.length;
   const first = Math.max(0, Math.min((step - 1) * STEP, rows.length - drawn));
   const after = Math.max(0, rows.length - first - drawn);
   return html`<div
@@ -31,7 +37,7 @@ export function Table({ label, columns, rows, sort, onSort }) {
     tabindex="0"
     role="region"
     aria-label=${label}
-    onScroll=${({ target }) => setStep(Math.floor(target.scrollTop / ROW_PX / STEP))}
+    onScroll=${scrolled}
   >
     <table aria-rowcount=${rows.length + 1}>
       <thead>

@@ -134,8 +134,9 @@ function monthLabel(steps, at) {
   return at === 0 || month === "01" ? [name, year] : [name];
 }
 
-/** The lines below a day. Of more than a week only Mondays have any. */
+/** The lines below a day. Of more than a week and today only Mondays have any. */
 function dayLabel(steps, at) {
-  if (steps.length > 7 && new Date(steps[at]).getUTCDay() !== 1) return [];
+  if (steps.length <= 8) return [dateOf(steps[at], { weekday: "short" }), dateOf(steps[at], { day: "numeric" })];
+  if (new Date(steps[at]).getUTCDay() !== 1) return [];
   return dateOf(steps[at], { day: "numeric", month: "short" }).split(" ");
 }

@@ -1,6 +1,7 @@
 // The two tables of the view "Use": the features, and the denials.
 
 import { address, adjust, view } from "./address.js";
+import { saveFile, saveJson } from "./files.js";
 import { html, useState } from "./library.js";
 import { byDay, days, verdict, why } from "./use-words.js";
 import { count, day, figure } from "./words.js";
@@ -47,7 +48,7 @@ export function Features({ sheet, features, chosen, onChoose }) {
     first=${FEATURES}
     sought="Find a feature"
     words=${(use) => use.feature}
-    file=${["use", sheet, sheet.csv]}
+    file=${["use", sheet]}
   >
     <b>Paid for</b>: licensed today. <b>Wanted</b>: the most seats in use, waited for or denied at one
     time. <b>Enough</b>: would have served ${"99\u00a0%"} of the requests at once${
@@ -79,7 +80,7 @@ export function Denials({ denials, yesterday, roomy }) {
     first=${roomy ? MANY_ASKERS : ASKERS}
     sought="Find a user, machine or feature"
     words=${({ user, host, feature }) => `${user}\n${host}\n${feature}`}
-    file=${["denials", denials, denials.csv]}
+    file=${["denials", denials]}
   >
     ${total ? `${count(total, "request was", "requests were")} denied.` : "No request was denied."}
     ${left > 0 && ` ${figure(left)} of them are not listed: the list ends after ${figure(askers.length)} rows.`}
@@ -94,11 +95,13 @@ function Listed({ title, things, columns, rows, first, sought, words, file, chil
   const [all, setAll] = useState(false);
   const { [things]: text = "", [`${things}-by`]: by = "" } = view.value;
   const found = rows.filter((row) => words(row).toLowerCase().includes(text.trim().toLowerCase()));
-  if (by && columns.some(({ field }) => field === by)) found.sort((a, b) => compare(a[by], b[by]));
+  const [sorted, turned] = [by.replace(/^-/, ""), by.startsWith("-")];
+  if (sorted && columns.some(({ field }) => field === sorted)) found.sort((a, b) => compare(a[sorted], b[sorted]));
+  if (turned) found.reverse();
   const head = ({ title, field, kind }) => {
-    const way = kind.startsWith("number") ? "descending" : "ascending";
-    return html`<th class=${kind} aria-sort=${field === by ? way : undefined}>
-      <button onClick=${() => adjust({ [`${things}-by`]: field }, { typing: true })}>${title}</button>
+    const way = kind.startsWith("number") !== turned ? "descending" : "ascending";
+    return html`<th class=${kind} aria-sort=${field === sorted ? way : undefined}>
+      <button onClick=${() => adjust({ [`${things}-by`]: by === field ? `-${field}` : field }, { typing: true })}>${title}</button>
     </th>`;
   };
   const line = (row, at) =>
@@ -121,7 +124,10 @@ function Listed({ title, things, columns, rows, first, sought, words, file, chil
       }
       ${
         rows.length > 0 &&
-        html`<button aria-label="Save as CSV: ${title}" onClick=${() => save(...file)}>Save as CSV</button>`
+        html`<span class="orders">
+          <button aria-label="Save as CSV: ${title}" onClick=${() => saveCsv(...file)}>Save as CSV</button>
+          <button aria-label="Save as JSON: ${title}" onClick=${() => saveData(...file)}>Save as JSON</button>
+        </span>`
       }
     </div>
     ${
@@ -145,11 +151,10 @@ function Listed({ title, things, columns, rows, first, sought, words, file, chil
   </section>`;
 }
 
-/** Hand CSV to the browser as a file. By the mark at its beginning Excel reads it as UTF-8. */
-function save(name, { first, last }, csv) {
-  const link = document.createElement("a");
-  link.href = URL.createObjectURL(new Blob(["\ufeff", csv], { type: "text/csv" }));
-  link.download = `license-${name}-${first === last ? first : `${first}-to-${last}`}.csv`;
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
-}
+const fileName = (name, { first, last }) => `license-${name}-${first === last ? first : `${first}-to-${last}`}`;
+
+/** By the mark at its beginning Excel reads it as UTF-8. */
+const saveCsv = (name, report) => saveFile(`${fileName(name, report)}.csv`, "text/csv", "\ufeff", report.csv);
+
+/** The report as the API has it, without its CSV and without the denials, which are a file of their own. */
+const saveData = (name, { csv, denials, ...report }) => saveJson(fileName(name, report), report);

@@ -11,7 +11,7 @@ import { Denials, Features } from "./use-tables.js";
 import { byUrgency, days, headline, isShort } from "./use-words.js";
 import { count, dated, sentence } from "./words.js";
 
-const SPANS = { "30d": "30 days", "12m": "12 months", yesterday: "Yesterday" };
+const SPANS = { yesterday: "Yesterday", "7d": "7 days", "30d": "30 days", "12m": "12 months", "18m": "18 months" };
 /** More lines about the usage log would not fit on the sheet. */
 const NOTES = 3;
 
@@ -148,7 +148,7 @@ function Sheet({ sheet, features, span }) {
   const chosen = sheet.steps.length > 1 && (named ?? features[0]);
   const denials =
     sheet.denials &&
-    html`<${Denials} key="denials" denials=${sheet.denials} yesterday=${Boolean(span)} roomy=${!chosen} />`;
+    html`<${Denials} key="denials" denials=${sheet.denials} yesterday=${Boolean(span) && span !== "7d"} roomy=${!chosen} />`;
   const show = () => setTimeout(() => heading.current?.focus());
   return html`${isShort(sheet) && denials}
     ${

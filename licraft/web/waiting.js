@@ -21,9 +21,11 @@ export const useQueue = (feature) =>
     { each: EACH_MS },
   );
 
-/** How long others have waited for a feature, in a sentence; empty if nobody has. */
+/** How long others have waited for a feature, in a sentence. */
 export const usually = ({ usual }, name) =>
-  Object.hasOwn(usual, name) ? `Others have waited ${span(usual[name])} of late.` : "";
+  Object.hasOwn(usual, name)
+    ? `Others have waited ${span(usual[name])} of late.`
+    : "No wait has ended of late, so there is no estimate.";
 
 export function Waiting({ name }) {
   const asked = useQueue(name);

@@ -44,6 +44,7 @@ from licraft.offline.bodies import (
     OfflineReturn,
     OfflineSeat,
 )
+from licraft.pool_bodies import ServerLog, SettingChanges
 from licraft.server.clients.checkouts import CheckoutResult
 from licraft.server.clients.holders import CheckinResult, HeartbeatsResult
 from licraft.wire import (
@@ -157,6 +158,9 @@ class FakeLicenseServer:
         self.administrators.remove = lambda _: None
         self.asks = answering(make=Ask, listed=AskList)
         self.notices = answering(listed=NoticeList, test=NoticeList)
+        self.saved_settings = answering(preview=SettingChanges, take=SettingChanges)
+        self.services = answering(log=ServerLog)
+        self.services.order = lambda *_, anyway: None
         self.preview_policy = answering(preview=PolicyPreview).preview
 
     def may_grant(self) -> bool:

@@ -22,6 +22,7 @@ pytest_plugins = ["support.recipients"]
 PAGE = Path(__file__).parents[2] / "docs/trouble.rst"
 DAY_S = 86_400
 ODD = "epsilon"
+ASKED = "the server that is asked"
 CAUSES = {}
 UNTOLD = (
     "no leader: seats cannot move between servers until one is elected",
@@ -34,11 +35,11 @@ UNTOLD = (
 """No leader knows of these, or it cannot tell them: `licraft check` does."""
 
 
-def causes(message, **settings):
-    """Register a function that brings the trouble with this message about."""
+def causes(message, topic, about="", **settings):
+    """Register a function that brings about the trouble with this message, topic and subject."""
 
     def register(cause):
-        CAUSES[message] = cause, settings
+        CAUSES[message] = cause, settings, (topic, about)
 
     return register
 
@@ -48,103 +49,105 @@ async def reconfigure(pool, **changes):
     object.__setattr__(server._here, "config", replace(server.config, **changes))
 
 
-@causes("its seats are kept for it")
+@causes("its seats are kept for it", "servers", ODD)
 async def down(pool, _):
     pool.crash(ODD)
 
 
-@causes("grants nothing for another ... s: its record was lost")
+@causes("grants nothing for another ... s: its record was lost", "servers", ODD)
 async def power_cut(pool, _):
     pool.crash(ODD)
     pool.start(ODD, reboot=True)
 
 
-@causes("is being drained")
+@causes("is being drained", "servers", ODD)
 async def drained(pool, _):
     await pool.server(ODD).drain(ODD, on=True)
 
 
-@causes("joining the pool: it counts once the leader has sent it the log", raft=True)
+@causes(
+    "joining the pool: it counts once the leader has sent it the log", "servers", "zeta", raft=True
+)
 async def joining(pool, _):
     await pool.server(ODD).add_server(ServerRequest("zeta", "http://zeta:1", "zeta:2"))
 
 
-@causes("no license is installed", licensed=False)
+@causes("no license is installed", "licenses", licensed=False)
 async def unlicensed(pool, _):
     pass
 
 
-@causes("is configured with ..., the pool was formed with")
+@causes("is configured with ..., the pool was formed with", "files", ODD)
 async def other_lease(pool, _):
     await reconfigure(pool, drift=0.02)
 
 
-@causes("is configured with the URL ..., and the pool tells programs")
+@causes("is configured with the URL ..., and the pool tells programs", "files", ODD)
 async def other_url(pool, _):
     members = [replace(m, api="http://elsewhere:1") for m in pool.server(ODD).config.members]
     await reconfigure(pool, members=tuple(members))
 
 
-@causes("the pool's clock says ..., ... ahead of")
+@causes("the pool's clock says ..., ... ahead of", "clocks", ODD)
 async def slow_clock(pool, _):
     pool.clocks[ODD].set_wall(pool.clocks[ODD].wall() - 9 * DAY_S)
 
 
-@causes("the pool's clock says ..., ... behind")
+@causes("the pool's clock says ..., ... behind", "clocks", ODD)
 async def fast_clock(pool, _):
     pool.clocks[ODD].set_wall(pool.clocks[ODD].wall() + 9 * DAY_S)
 
 
-@causes("expires on ..., at the end of the day (UTC)")
+@causes("expires on ..., at the end of the day (UTC)", "licenses")
 async def ending(pool, _):
     await pool.install({"cad": 9}, expires=date(2026, 11, 30))
 
 
-@causes("falling as seats come back")
+@causes("falling as seats come back", "seats", "cad")
 async def smaller(pool, _):
     await pool.checkout(ODD, CheckoutRequest("cad", 9, wait=5.0))
     await pool.install({"cad": 2})
 
 
-@causes("this pool goes on from its state of", licensed=False)
+@causes("this pool goes on from its state of", "seats", licensed=False)
 async def restored(pool, _):
     await pool.server(ODD).restore(await pool.server(ODD).saved())
 
 
-@causes("was given another license file than the pool's number")
+@causes("was given another license file than the pool's number", "licenses")
 async def other_file(pool, _):
     pool.given_license(ODD).write_text(pool.license_text({"cad": 5}, sequence=1))
     pool.server(ODD).keeper.reread()
 
 
-@causes("license file ... was not installed")
+@causes("license file ... was not installed", "files", ODD)
 async def faulty_file(pool, _):
     pool.given_license(ODD).write_text("sequence: [")
     pool.server(ODD).keeper.reread()
 
 
-@causes("have different access tokens")
+@causes("have different access tokens", "files", ASKED)
 async def other_tokens(pool, _):
     pool.server(ODD).note_tokens(["new"])
 
 
-@causes("the usage log cannot be written")
+@causes("the usage log cannot be written", "files", ODD)
 async def little_room(pool, patch):
     patch.setattr(usage_files, "RESERVE_BYTES", 2**62)
     await pool.checkout(ODD, CheckoutRequest("cad"))
 
 
-@causes("vendor_keys do not verify the license codes", strangers=[ODD])
+@causes("vendor_keys do not verify the license codes", "files", ODD, strangers=[ODD])
 async def without_key(pool, _):
     pass
 
 
-@causes("... expires on ...: give it a new one")
+@causes("... expires on ...: give it a new one", "certificates", ODD)
 async def old_certificate(pool, _):
     pool.server(ODD).note_certificate("its certificate", pool.clocks[ODD].wall() + 9 * DAY_S)
 
 
-@causes("the license copy cannot be written")
+@causes("the license copy cannot be written", "files", ODD)
 async def no_copy(pool, _):
     copy = pool.data_dir(ODD) / "license.yaml"
     copy.unlink()
@@ -152,7 +155,7 @@ async def no_copy(pool, _):
     await pool.install({"cad": 10})
 
 
-@causes("damaged near its end")
+@causes("damaged near its end", "files", ODD)
 async def altered_audit(pool, _):
     REQUESTER.set(Requester("ann", "10.0.0.9"))
     await pool.server(ODD).lead("alpha")
@@ -175,7 +178,7 @@ def test_each_trouble_of_the_page_has_a_cause_here():
 async def test_people_are_told_once_though_the_leader_dies(
     message, box, hook, tmp_path, monkeypatch
 ):
-    cause, settings = CAUSES[message]
+    cause, settings, place = CAUSES[message]
     settings, program, told = dict(settings), tmp_path / "tell", tmp_path / "told"
     program.write_text(f"#!/bin/sh\ncat >> {told}\n")
     program.chmod(0o755)
@@ -196,6 +199,12 @@ async def test_people_are_told_once_though_the_leader_dies(
         pool.start("alpha")
         await pool.until(lambda: pool.server("alpha").pool().leader == "alpha")
         await pool.advance(25.0)
+        # By these the page leads from a line to the place where it is mended.
+        for name in {"alpha", ODD} & set(pool.running):
+            seen = pool.server(name).pool()
+            assert [line.text for line in seen.concerns] == seen.trouble
+            places = {(c.topic, c.about) for c in seen.concerns if about.search(c.text)}
+            assert (place[0], name if place[1] == ASKED else place[1]) in places
     mails = [mail.get_content().splitlines()[0] for _, mail in box.mails]
     posts = [json.loads(body) for _, body in hook.got]
     posted = [("over: " * (p["type"] == "trouble.over")) + p["data"]["text"] for p in posts]

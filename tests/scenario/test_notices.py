@@ -2,7 +2,8 @@
 
 import pytest
 
-from licraft.machine.notifying import NotTold
+from licraft.machine.notifying import Mail, NotTold
+from licraft.pool_bodies import PoolSettings
 from licraft.testing import InProcessPool
 from licraft.wire import CheckoutRequest
 
@@ -158,3 +159,35 @@ async def test_a_feature_that_is_full_each_day_is_told_once_a_week(people):
         assert people.heard()[0].startswith("full for long: cad for 2h in a day;")
         seen = pool.server("alpha").pool()
         assert (seen.trouble, len(seen.advice)) == ([], 1)
+        assert [(line.text, line.topic) for line in seen.concerns] == [(*seen.advice, "full")]
+
+
+async def test_a_muted_topic_is_not_told_until_it_is_wanted_again(people):
+    async with a_pool(people) as pool:
+        await pool.install({"cad": 6})
+        await pool.server("beta").set_pool(PoolSettings(muted=["files"]))
+        pool.server("gamma").note_files(["old.yaml is odd"])
+        await pool.server("beta").drain("beta", on=True)
+        await pool.advance(60.0)
+        (drained,) = people.heard()
+        assert drained.startswith("server beta is being drained")
+        assert "server gamma: old.yaml is odd" in pool.server("alpha").pool().trouble
+
+        # Trouble that lasts is not called over when its topic is muted.
+        await pool.server("alpha").set_pool(PoolSettings(muted=["servers"]))
+        await pool.advance(60.0)
+        assert people.heard() == [drained, "server gamma: old.yaml is odd"]
+        assert pool.server("gamma").notices.listed().muted == ["servers"]
+
+
+async def test_mail_goes_to_further_people_and_other_channels_stay(people, monkeypatch):
+    sent = []
+    monkeypatch.setattr(Mail, "tell", lambda mail, _: sent.append(mail.to))
+    mail = Mail(("it@example.com",), "licraft@example.com", "127.0.0.1", 25, "none")
+    async with a_pool(mail, people) as pool:
+        more = ["night@example.com", "it@example.com"]
+        await pool.server("beta").set_pool(PoolSettings(mail_to=more))
+        await pool.until(lambda: bool(people.heard()), within_s=60.0)
+        await pool.server("gamma").notices.test()
+        assert sent == [("it@example.com", "night@example.com")] * 2
+        assert pool.server("gamma").notices.listed().mail_to == more

@@ -68,6 +68,7 @@ from licraft.core.site_commands import (
     ReturnBooked,
     ServeFirst,
     SetPool,
+    SignalServer,
     TakeRight,
 )
 from licraft.core.state import PoolState
@@ -194,7 +195,10 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
         st.lists(st.tuples(texts, texts), max_size=2).map(tuple),
         st.none() | st.booleans(),
         st.none() | st.booleans(),
+        st.none() | st.lists(texts, max_size=2).map(tuple),
+        st.none() | st.lists(texts, max_size=2).map(tuple),
     ),
+    SignalServer: st.builds(SignalServer, texts, texts),
     AddAdministrator: st.builds(AddAdministrator, texts, texts, texts),
     RemoveAdministrator: st.builds(RemoveAdministrator, texts),
     ForgetTtl: st.builds(ForgetTtl, integers),

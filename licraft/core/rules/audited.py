@@ -22,7 +22,13 @@ from licraft.core.outcomes import DONE, Outcome
 from licraft.core.policy import PolicyFile
 from licraft.core.rules.pool_clock import LAST_SECOND
 from licraft.core.rules.registry import RULES, applies
-from licraft.core.site_commands import AddAdministrator, InstallPolicy, RemoveAdministrator, SetPool
+from licraft.core.site_commands import (
+    AddAdministrator,
+    InstallPolicy,
+    RemoveAdministrator,
+    SetPool,
+    SignalServer,
+)
 from licraft.core.state import PoolState
 
 MAX_TEXT = 400
@@ -63,6 +69,12 @@ def note_revocation(state: PoolState, command: RemoveAuthorization, events: list
     return DONE
 
 
+@applies(SignalServer)
+def note_signal(state: PoolState, command: SignalServer, events: list[Event]) -> Outcome:
+    """Change nothing: the command is there for its record in the audit."""
+    return DONE
+
+
 def _in_words(command: Command) -> str:
     """A command's name in words, and its fields."""
     name = type(command).__name__
@@ -86,6 +98,8 @@ def _described(state: PoolState, command: Command) -> dict[str, str]:
             **{f"contact {n}".strip(): state.contacts.get(n, "") for n, _ in command.contacts},
             "public": _text(state.public),
             "public names": _text(state.public_names),
+            "muted": _text(state.muted),
+            "mail to": _text(state.mail_to),
         }
     if isinstance(command, AddAdministrator | RemoveAdministrator):
         known = state.administrators.get(command.name)

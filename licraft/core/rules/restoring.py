@@ -51,7 +51,8 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         state.clock_s, state.taken_off_s = saved.clock_s, saved.taken_off_s
         state.jumps = saved.jumps
     ttl_s, contacts = saved.ttl_s if saved.ttl_index else None, tuple(saved.contacts.items())
-    settings = SetPool(ttl_s, saved.shown_as, contacts, saved.public, saved.public_names)
+    public, notices = (saved.public, saved.public_names), (saved.muted, saved.mail_to)
+    settings = SetPool(ttl_s, saved.shown_as, contacts, *public, *notices)
     set_pool(state, settings, events)
     state.restored = saved.time_s, state.time_s
     if not state.audit.count:

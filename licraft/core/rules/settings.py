@@ -1,4 +1,4 @@
-"""Changes the settings of a whole pool: its `ttl`, its name, its contacts, and its public view."""
+"""Changes the settings of a whole pool: `ttl`, name, contacts, public view and notices."""
 
 from __future__ import annotations
 
@@ -31,6 +31,10 @@ def set_pool(state: PoolState, command: SetPool, events: list[Event]) -> Outcome
         state.public = command.public
     if command.public_names is not None:
         state.public_names = command.public_names
+    if command.muted is not None:
+        state.muted = tuple(dict.fromkeys(command.muted))
+    if command.mail_to is not None:
+        state.mail_to = tuple(dict.fromkeys(command.mail_to))
     return DONE
 
 

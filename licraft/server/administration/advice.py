@@ -7,6 +7,8 @@ names all its features, so people get few messages however many features there a
 from __future__ import annotations
 
 from licraft.monitoring.history import FeatureHistory
+from licraft.monitoring.troubles import topic_of
+from licraft.pool_bodies import Concern
 from licraft.server.license.expiry import some
 from licraft.values import shown_duration
 
@@ -21,6 +23,12 @@ _FULL, _RISING, _OVERDRAFT, _OFFLINE = _TOPICS = (
     "overdraft in use: {}; the vendor may charge for it",
     "offline while others lack seats: {}; `licraft offline list --pool` names the machines",
 )
+_NAMES = dict(zip(_TOPICS, ("full", "denials", "overdraft", "offline"), strict=True))
+
+
+def concern_of(advice: str) -> Concern:
+    """A line of advice with the name of its topic."""
+    return Concern(advice, next(n for t, n in _NAMES.items() if topic_of(t) == topic_of(advice)))
 
 
 class Advice:

@@ -237,7 +237,9 @@ class Changes:
         named = named if request.contact is None else {"": request.contact, **named}
         contacts = tuple((feature, one_line(text)) for feature, text in named.items())
         public = request.public, request.public_names
-        outcome = await self.commit(SetPool(request.ttl, request.shown_as, contacts, *public))
+        muted, to = (None if v is None else tuple(v) for v in (request.muted, request.mail_to))
+        command = SetPool(request.ttl, request.shown_as, contacts, *public, muted, to)
+        outcome = await self.commit(command)
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is not Effect.DONE:

@@ -4,14 +4,17 @@ The leader does, by an event and by the channels in its configuration. The repli
 the notices. So a new leader goes on where the last one was; only a message that had just been sent
 may come a second time, with the same id.
 
-Advice is told at most once a week for each topic, and its end is not.
+Advice is told at most once a week for each topic, and its end is not. Nothing new is told on a
+topic that administrators have muted.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import re
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from hashlib import sha256
 
 from licraft.clock import iso
@@ -19,10 +22,11 @@ from licraft.core.notices import Notice
 from licraft.core.outcomes import Code
 from licraft.core.site_commands import NoteTrouble
 from licraft.errors import ProposalError
-from licraft.machine.notifying import Channel, Message, described, told, trial
+from licraft.machine.notifying import Channel, Mail, Message, described, told, trial
 from licraft.monitoring.events import EventKind
 from licraft.monitoring.notices import ChannelView, NoticeList, NoticeView
 from licraft.monitoring.troubles import is_more_urgent, key_of, topic_of
+from licraft.pool_bodies import MAIL_ADDRESS, Concern
 from licraft.replication.engine import EngineStatus
 from licraft.server.events.stream import Events
 from licraft.server.log.here import Here
@@ -40,7 +44,7 @@ _ADVICE = "advice: "
 """The beginning of the key of advice."""
 _ADVISED_S = 7 * 86_400
 
-Lines = Callable[[], Sequence[str]]
+Lines = Callable[[], Sequence[Concern]]
 
 
 class Notices:
@@ -76,7 +80,7 @@ class Notices:
         self._test_due_s = here.now() + _TEST_S
         message = trial(here.config.pool, here.name, iso(here.clock.wall()))
         channels = here.config.channels
-        faults = await asyncio.gather(*(asyncio.to_thread(told, c, message) for c in channels))
+        faults = await asyncio.gather(*(self._send(channel, message) for channel in channels))
         return self._listed(dict(zip(channels, faults, strict=True)))
 
     def _listed(self, faults: Mapping[Channel, str]) -> NoticeList:
@@ -89,6 +93,8 @@ class Notices:
                 NoticeView(n.text, iso(n.since_s), n.over, key.startswith(_ADVICE), not n.due)
                 for key, n in here.state.notices.items()
             ],
+            list(here.state.muted),
+            list(here.state.mail_to),
         )
 
     def tick(self, status: EngineStatus) -> None:
@@ -114,12 +120,15 @@ class Notices:
     async def _tell(self) -> None:
         """Note new and past trouble, and send all notices that are due."""
         try:
-            await self._note_news()
+            lines = {key_of(line.text): line for line in self._trouble()}
+            lines |= {_ADVICE + topic_of(line.text): line for line in self._advice()}
+            muted = {key for key, line in lines.items() if line.topic in self._here.state.muted}
+            await self._note_news({key: line.text for key, line in lines.items()}, muted)
             due = [(key, notice) for key, notice in self._here.state.notices.items() if notice.due]
             for key, notice in due:
                 was_over = notice.over
                 # Without a channel it stays due, for a leader that has one.
-                if not (was_over or self._here.config.channels):
+                if not was_over and (key in muted or not self._here.config.channels):
                     continue
                 if (was_over and key.startswith(_ADVICE)) or await self._send_all(key, notice):
                     await self._note(told=((key, was_over),))
@@ -128,9 +137,9 @@ class Notices:
         if self.faults:
             self._due_s = self._here.now() + _RETRY_S
 
-    async def _note_news(self) -> None:
+    async def _note_news(self, present: Mapping[str, str], muted: set[str]) -> None:
         """Commit the trouble that has begun or is over, and tell it as events."""
-        begun, over = self._news()
+        begun, over = self._news(present, muted)
         notices = self._here.state.notices
         ended = [notices[key].text for key in over if not key.startswith(_ADVICE)]
         if begun or over:
@@ -140,20 +149,21 @@ class Notices:
         for line in ended:
             self._events.tell(EventKind.TROUBLE, f"over: {line}", reason="over")
 
-    def _news(self) -> tuple[tuple[tuple[str, str], ...], tuple[str, ...]]:
+    def _news(
+        self, present: Mapping[str, str], muted: set[str]
+    ) -> tuple[tuple[tuple[str, str], ...], tuple[str, ...]]:
         """Trouble that is there for a while and was not noted, and noted trouble that has gone."""
         notices = self._here.state.notices
-        lines = {key_of(line): line for line in self._trouble()}
         # A notice of advice lasts for its week, even if the advice changes; then it is over.
-        advice = {_ADVICE + topic_of(line): line for line in self._advice()}
-        lines |= {key: line for key, line in advice.items() if key not in notices}
+        lines = {k: v for k, v in present.items() if not (k.startswith(_ADVICE) and k in notices)}
         lines |= {
             key: notice.text
             for key, notice in notices.items()
             if key.startswith(_ADVICE) and self._here.state.time_s < notice.since_s + _ADVISED_S
         }
+        new = [key for key, line in lines.items() if _is_new(line, notices.get(key))]
         changed = [
-            *((key, True) for key, line in lines.items() if _is_new(line, notices.get(key))),
+            *((key, True) for key in new if key not in muted),
             *((key, False) for key, note in notices.items() if key not in lines and not note.over),
         ]
         now_s = self._here.now()
@@ -179,7 +189,7 @@ class Notices:
         for channel in self._here.config.channels:
             if (message.id, channel) in self._sent:
                 continue
-            fault = await asyncio.to_thread(told, channel, message)
+            fault = await self._send(channel, message)
             if not fault:
                 self._sent.add((message.id, channel))
                 self.faults.pop(channel, None)
@@ -190,6 +200,14 @@ class Notices:
         if not missing:
             self._sent = {each for each in self._sent if each[0] != message.id}
         return not missing
+
+    async def _send(self, channel: Channel, message: Message) -> str:
+        """Send by one channel, a mail also to the pool's `mail_to`; returns why that failed."""
+        if isinstance(channel, Mail):
+            # Those of a restored pool come from a file.
+            more = [to for to in self._here.state.mail_to if re.match(MAIL_ADDRESS, to)]
+            channel = replace(channel, to=tuple(dict.fromkeys((*channel.to, *more))))
+        return await asyncio.to_thread(told, channel, message)
 
     def _message(self, key: str, notice: Notice) -> Message:
         state = self._here.state

@@ -22,7 +22,7 @@ from licraft.monitoring.queue import QueuedView, QueueList
 from licraft.server.administration.changes import Changes
 from licraft.server.events.stream import Events, Told
 from licraft.server.log.here import Here
-from licraft.server.seats.feature_queue import QueuedRequest
+from licraft.server.seats.feature_queue import FeatureQueue, QueuedRequest
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.places import parts
 from licraft.server.seats.token_fields import ClientFields
@@ -154,8 +154,7 @@ class PoolQueue:
                 self._here.name,
             )
             for queue in self._grants.queues.values()
-            for request in queue.requests
-            if not queue.is_over(request)
+            for request in _waiting(queue)
         ]
 
     async def _line(self) -> tuple[list[Queued], list[str]]:
@@ -190,6 +189,18 @@ class PoolQueue:
         event = told.event
         if event.kind is EventKind.GRANTED and event.seconds >= _WAITED_S:
             self._waits[event.feature].append(event.seconds)
+
+
+def _waiting(queue: FeatureQueue) -> list[QueuedRequest]:
+    """The requests of a queue, without the kept place of a program that has asked anew.
+
+    A request without an `id` cannot take up its place again, and gets a second one.
+    """
+    found = [request for request in queue.requests if not queue.is_over(request)]
+    if not queue.kept:
+        return found
+    asking = {(r.client[1:], r.count) for r in found if not r.decision.done()}
+    return [r for r in found if not (r.decision.done() and (r.client[1:], r.count) in asking)]
 
 
 def _view(one: Queued, place: int) -> QueuedView:

@@ -36,6 +36,8 @@ class OwnTrouble(msgspec.Struct, array_like=True):
     """When the certificate expires by which it meets the other servers."""
     lacks_room: bool = False
     """Whether its disk is nearly full."""
+    topics: list[str] = []
+    """The topic of each line."""
 
 
 _decode = msgspec.msgpack.Decoder(OwnTrouble).decode

@@ -5,10 +5,13 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Callable, Iterable, Iterator
+from itertools import chain, repeat
 
 from licraft.clock import iso
 from licraft.core.license import CodeStatus
-from licraft.core.state import ServerStatus
+from licraft.core.state import ServerState, ServerStatus
+from licraft.pool_bodies import Concern, Topic
+from licraft.server.administration.advice import concern_of
 from licraft.server.administration.audit_log import AuditLog
 from licraft.server.administration.notices import Notices
 from licraft.server.administration.told_trouble import OwnTrouble, ToldTrouble
@@ -27,6 +30,7 @@ from licraft.values import shown_duration
 _CERTIFICATE_NOTICE_S = 30 * 86_400.0
 _CLOCK_NOTICE_S = 86_400.0
 _RESTORED_NOTICE_S = 7 * 86_400.0
+_NOT_TOLD = "people are not told of trouble: the log says why"
 _DRAINED = "is being drained: it grants nothing new, and sends its clients to the others"
 
 
@@ -55,8 +59,8 @@ class Trouble:
         self._prover = prover
         self._usage_log = usage_log
         self.told = ToldTrouble(here, self.own)
-        self.advice = advice
-        self.notices = Notices(here, events, self.lines, advice)
+        self._advice = advice
+        self.notices = Notices(here, events, self.lines, self.advice)
         self._certificates: dict[str, float] = {}
         self._files: list[str] = []
         self._tokens: list[str] = []
@@ -74,37 +78,49 @@ class Trouble:
         """Note the access tokens that this server takes: all servers should have the same."""
         self._tokens = sorted(tokens)
 
-    def lines(self) -> list[str]:
+    def lines(self) -> list[Concern]:
         """All trouble of the pool, one line each; first the faults that touch the most clients."""
+        me = self._here.name
         found = [
             *self._of_servers(),
-            *self._of_configuration(),
-            *self._of_clocks(),
-            *self._of_licenses(),
-            *self._of_proofs(),
+            *_on("files", self._of_configuration(), me),
+            *_on("clocks", self._of_clocks(), me),
+            *_on("licenses", self._of_licenses()),
+            *_on("licenses", self._of_proofs()),
             *self._of_seats(),
-            *self._of_policy(),
-            *self._of_reservations(),
-            *self._of_license_files(),
-            *self._of_tokens(),
+            *_on("policy", self._of_policy()),
+            *_on("policy", self._of_reservations()),
+            *_on("licenses", self._of_license_files()),
+            *_on("files", self._of_tokens(), me),
             *self._of_files(),
             *self._of_certificates(),
-            *(line for _, told in self.told.heard() for line in told.lines),
+            *(
+                Concern(line, topic, name)
+                for name, told in self.told.heard()
+                for line, topic in zip(
+                    told.lines, chain(told.topics, repeat("files")), strict=False
+                )
+            ),
         ]
-        return list(dict.fromkeys(found))
+        return list({line.text: line for line in found}.values())
+
+    def advice(self) -> list[Concern]:
+        """The advice on seats that lacked, one line for each topic."""
+        return [concern_of(line) for line in self._advice()]
 
     def own(self) -> OwnTrouble:
         """The trouble of this server that the others cannot see."""
         state = "" if self._lease.state_name() == "serving" else self.own_state()
-        lines = [
-            *self._of_configuration(),
-            *self._of_clocks(),
+        found = [
+            *_on("files", self._of_configuration()),
+            *_on("clocks", self._of_clocks()),
             *self._of_files(),
             *self._of_certificates(only_own=True),
         ]
         ends_s = self._here.status().certificate_ends_s.get(self._here.name)
         tokens = self._digest_of_tokens()
-        return OwnTrouble(state, lines, tokens, ends_s, self._usage_log.lacks_room)
+        lines, topics = [line.text for line in found], [line.topic for line in found]
+        return OwnTrouble(state, lines, tokens, ends_s, self._usage_log.lacks_room, topics)
 
     def own_state(self) -> str:
         """The state of this server, as the rest of a sentence about it."""
@@ -132,33 +148,26 @@ class Trouble:
             case _:
                 return "is starting: it looks for the other servers"
 
-    def _of_servers(self) -> Iterator[str]:
+    def _of_servers(self) -> Iterator[Concern]:
         me = self._here.name
         if self._lease.state_name() != "serving":
-            yield f"server {me} {self.own_state()}"
+            yield Concern(f"server {me} {self.own_state()}", "servers", me)
         for server in self._here.state.servers.values():
-            if server.name == me:
-                continue
-            if server.removing:
-                yield (
-                    f"server {server.name} is being removed: it leaves when no client relies on"
-                    " its seats"
-                )
-            elif server.status is ServerStatus.JOINING:
-                yield (
-                    f"server {server.name} is joining the pool: it counts once the leader has sent"
-                    " it the log"
-                )
-            elif server.status is ServerStatus.DOWN:
-                seats = (
-                    "its seats may be borrowed" if server.reclaimed else "its seats are kept for it"
-                )
-                why = "; ".join([*self._why_down(server.name), seats])
-                yield f"server {server.name} is down: {why}"
-            elif server.status is ServerStatus.DRAINING:
-                yield f"server {server.name} {_DRAINED}"
-            elif state := self.told.state_of(server.name):
-                yield f"server {server.name} {state}"
+            if server.name != me and (state := self._state_of(server)):
+                yield Concern(f"server {server.name} {state}", "servers", server.name)
+
+    def _state_of(self, server: ServerState) -> str:
+        """The state of another server, as the rest of a sentence; empty if it serves."""
+        if server.removing:
+            return "is being removed: it leaves when no client relies on its seats"
+        if server.status is ServerStatus.JOINING:
+            return "is joining the pool: it counts once the leader has sent it the log"
+        if server.status is ServerStatus.DOWN:
+            seats = "its seats may be borrowed" if server.reclaimed else "its seats are kept for it"
+            return f"is down: {'; '.join([*self._why_down(server.name), seats])}"
+        if server.status is ServerStatus.DRAINING:
+            return _DRAINED
+        return self.told.state_of(server.name)
 
     def _why_down(self, server: str) -> Iterator[str]:
         """The likely reasons: by the last message of a server, and by a look at its port."""
@@ -240,7 +249,7 @@ class Trouble:
                     " their vendor's key get the seats of that key alone"
                 )
 
-    def _of_seats(self) -> Iterator[str]:
+    def _of_seats(self) -> Iterator[Concern]:
         """Features with more seats in service than there should be."""
         features = self._here.state.table.features.values()
         over = [f"{seats.feature} over by {seats.over}" for seats in features if seats.over]
@@ -250,20 +259,24 @@ class Trouble:
             for name, count in seats.retiring.items()
         ]
         if over:
-            yield f"{some(over)}: falling as seats come back"
+            first = next(seats.feature for seats in features if seats.over or seats.retiring)
+            yield Concern(f"{some(over)}: falling as seats come back", "seats", first)
         saved_s, restored_s = self._here.state.restored
         if restored_s and self._here.state.time_s < restored_s + _RESTORED_NOTICE_S:
-            yield (
+            yield Concern(
                 f"this pool goes on from its state of {iso(saved_s)}: repeat later changes; seats"
-                " that were taken offline later may be used beyond the license until their end"
+                " that were taken offline later may be used beyond the license until their end",
+                "seats",
             )
         for kept in self._here.state.kept.values():
             if (count := kept.written_off) > 0:
                 seats_of = f"{count} {'seat' if count == 1 else 'seats'} of {kept.feature}"
                 whose = " on ".join(name for name in kept.client[1:3] if name) or "somebody"
-                yield (
+                yield Concern(
                     f"{seats_of} may be used beyond the license until {iso(kept.until_s)[:10]}:"
-                    f" what {whose} had offline was written off"
+                    f" what {whose} had offline was written off",
+                    "seats",
+                    kept.feature,
                 )
 
     def _of_policy(self) -> Iterator[str]:
@@ -315,19 +328,20 @@ class Trouble:
         digest.update("\n".join(self._tokens).encode())
         return digest.hexdigest() if self._tokens else ""
 
-    def _of_files(self) -> Iterator[str]:
+    def _of_files(self) -> Iterator[Concern]:
         """Files of this server that are missing or faulty, or that it cannot write."""
         me = self._here.name
         for line in (
             *self._keeper.trouble,
             *self._audit_log.trouble,
             *self._usage_log.trouble,
-            *(["people are not told of trouble: the log says why"] if self.notices.faults else []),
+            *([_NOT_TOLD] if self.notices.faults else []),
             *self._files,
         ):
-            yield line if f"{me}'s" in line else f"server {me}: {line}"
+            text = line if f"{me}'s" in line else f"server {me}: {line}"
+            yield Concern(text, "notices" if line == _NOT_TOLD else "files", me)
 
-    def _of_certificates(self, *, only_own: bool = False) -> Iterator[str]:
+    def _of_certificates(self, *, only_own: bool = False) -> Iterator[Concern]:
         """Certificates that expire soon: without one a server is cut off."""
         now_s, me = self._here.clock.wall(), self._here.name
         # A server that tells its trouble names its own one: it may have read another meanwhile.
@@ -342,9 +356,16 @@ class Trouble:
             *((self._here.name, what, ends_s) for what, ends_s in self._certificates.items()),
         ):
             if ends_s <= now_s:
-                yield f"server {name}: {what} has expired: give it a new one"
+                text = f"server {name}: {what} has expired: give it a new one"
             elif ends_s - now_s <= _CERTIFICATE_NOTICE_S:
-                yield f"server {name}: {what} expires on {iso(ends_s)[:10]}: give it a new one"
+                text = f"server {name}: {what} expires on {iso(ends_s)[:10]}: give it a new one"
+            else:
+                continue
+            yield Concern(text, "certificates", name)
+
+
+def _on(topic: Topic, lines: Iterable[str], about: str = "") -> list[Concern]:
+    return [Concern(line, topic, about) for line in lines]
 
 
 def _span(seconds: float) -> str:

@@ -221,6 +221,11 @@ def days_of(parameters: Mapping[str, str], now_s: float) -> Days | Problem:
     span = parameters.get("span")
     if span == "yesterday" and not given:
         return Days(yesterday, yesterday, name, None)
+    if span == "7d" and not given:
+        return Days(today - timedelta(days=7), today, name, None)
+    if span == "18m" and not given:
+        year, month = divmod(today.year * 12 + today.month - 18, 12)
+        return Days(date(year, month + 1, 1), today, name, yesterday)
     if not given:
         return Days(usual_first(now, "month" if span == "12m" else ""), today, name, yesterday)
     if span:

@@ -122,6 +122,7 @@ class Views:
             )
             for server in state.servers.values()
         ]
+        trouble, advice = self._trouble.lines(), self._trouble.advice()
         return PoolView(
             pool=state.pool or self._here.config.pool,
             server=self._here.name,
@@ -132,17 +133,18 @@ class Views:
             priority=[place.name for place in priority_list(state, leader)],
             servers=servers,
             license=LicenseView(state.license.sequence, state.license.sha256),
-            trouble=self._trouble.lines(),
+            trouble=[line.text for line in trouble],
             version=__version__,
             pool_key=state.pool_key,
             clock=iso(state.time_s) if state.clock_s else "",
-            advice=self._trouble.advice(),
+            advice=[line.text for line in advice],
             ttl=state.ttl_s,
             shown_as=state.shown_as,
             contact=state.contacts.get("", ""),
             contacts={feature: text for feature, text in state.contacts.items() if feature},
             public=state.public,
             public_names=state.public_names,
+            concerns=trouble + advice,
         )
 
     # -- seats -----------------------------------------------------------------------------

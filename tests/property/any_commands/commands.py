@@ -322,7 +322,10 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of((), ((s.one_of("", "cad"), s.one_of("", s.new)),)),
         s.one_of(None, False, True),
         s.one_of(None, False, True),
+        s.one_of(None, (), ("full", "full", s.new)),
+        s.one_of(None, (), (f"{s.new}@example.com",)),
     ),
+    site.SignalServer: lambda s: site.SignalServer(s.server.name, "reload"),
     site.AddAdministrator: lambda s: site.AddAdministrator(
         s.one_of("erika", s.new), "reads", s.new
     ),

@@ -1,0 +1,59 @@
+"""The calls about the process of a server: its log, and orders to reload, restart or stop."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+from licraft.api.access import Access
+from licraft.api.call import Call, Parameter
+from licraft.core.outcomes import Code
+from licraft.pool_bodies import ServerLog
+from licraft.wire import ServerName
+
+_SERVER = Parameter("server", "path", ServerName, "The server's name", "beta")
+_ANYWAY = Parameter("anyway", "query", Literal["true"], "Also without a majority left", "true")
+_NOT_REACHED = {404: (Code.NOT_FOUND,), 409: (Code.INVALID_REQUEST,)}
+
+
+def _order(order: str, summary: str, *more: Parameter) -> Call:
+    return Call(
+        name=f"{order}_server",
+        method="POST",
+        path=f"/v1/servers/{{server}}/{order}",
+        access=Access.ADMIN,
+        summary=summary,
+        ask=lambda server, _, parameters: server.services.order(
+            parameters["server"], order, anyway="anyway" in parameters
+        ),
+        answers={204: None},
+        problems={
+            **_NOT_REACHED,
+            429: (Code.OVERLOADED,),
+            503: (Code.NO_QUORUM, Code.DRAINING, Code.OUTCOME_UNKNOWN),
+        },
+        parameters=(_SERVER, *more),
+    )
+
+
+SERVICE_CALLS = (
+    Call(
+        name="server_log",
+        method="GET",
+        path="/v1/servers/{server}/log",
+        access=Access.ADMIN,
+        summary="The last lines of a server's own log",
+        ask=lambda server, _, parameters: server.services.log(parameters["server"]),
+        answers={200: ServerLog},
+        problems=_NOT_REACHED,
+        parameters=(_SERVER,),
+    ),
+    _order("reload", "Have a server read licenses, keys, tokens and certificates again"),
+    _order("restart", "Have a server stop in an orderly way, and start anew", _ANYWAY),
+    _order("stop", "Have a server stop in an orderly way; no call starts it again", _ANYWAY),
+)
+
+EXAMPLES: dict[str, Any] = {
+    "ServerLog": {
+        "lines": [{"time": "2026-11-21T12:00:00Z", "level": "info", "text": "connected to beta"}]
+    },
+}

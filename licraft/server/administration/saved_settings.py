@@ -1,0 +1,164 @@
+"""Gives a running pool the settings of a saved one, and says before which of them differ.
+
+Each difference becomes the command that an administrator would give for it, so the usual rules
+decide on it and the audit has it. The offline and booked seats of the saved pool are not taken.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from dataclasses import asdict
+from typing import NamedTuple
+
+import msgspec
+
+from licraft.core.codec import CodecError, decode_state
+from licraft.core.commands import (
+    AddAllocations,
+    BorrowingLimits,
+    Command,
+    SetBorrowing,
+    SetDistribution,
+)
+from licraft.core.distribution import format_distribution
+from licraft.core.outcomes import Code, Effect
+from licraft.core.saved import saved_part
+from licraft.core.site_commands import SetPool
+from licraft.core.state import PoolState
+from licraft.core.table import FeatureSeats
+from licraft.pool_bodies import PoolSettings, SettingChanges
+from licraft.server.administration.changes import Changes
+from licraft.server.log.here import Here
+from licraft.texts import one_line
+from licraft.values import shown_duration
+from licraft.wire import Problem, SavedPool
+
+
+class _Step(NamedTuple):
+    """A difference in words, and its command; without one this pool cannot take it."""
+
+    text: str
+    command: Command | None
+
+
+class SavedSettings:
+    """Compares the settings of saved pools with those of this one, and takes them over."""
+
+    def __init__(self, here: Here, changes: Changes) -> None:
+        self._here = here
+        self._changes = changes
+
+    async def preview(self, request: SavedPool) -> SettingChanges | Problem:
+        """List the settings that `take` would change; change nothing."""
+        steps = await self._steps(request)
+        if isinstance(steps, Problem):
+            return steps
+        left_out = [step.text for step in steps if step.command is None]
+        return SettingChanges([step.text for step in steps if step.command], left_out)
+
+    async def take(self, request: SavedPool) -> SettingChanges | Problem:
+        """Change the settings that differ, one after the other; a second call does the rest."""
+        steps = await self._steps(request)
+        if isinstance(steps, Problem):
+            return steps
+        done = SettingChanges([], [])
+        for text, command in steps:
+            outcome = await self._changes.commit(command) if command else None
+            if isinstance(outcome, Problem):
+                return outcome
+            if outcome is None:
+                done.left_out.append(text)
+            elif outcome.effect is Effect.DONE:
+                done.changes.append(text)
+            else:
+                done.left_out.append(f"{text}: refused with {outcome.code}")
+        return done
+
+    async def _steps(self, request: SavedPool) -> list[_Step] | Problem:
+        try:
+            saved = await asyncio.to_thread(decode_state, request.state.encode())
+            _check(saved)
+        except (CodecError, msgspec.ValidationError) as fault:
+            return Problem(400, Code.INVALID_REQUEST, f"no saved pool: {fault}", field="state")
+        state = self._here.state
+        licensed = {name for name, seats in state.table.features.items() if not seats.gone}
+        own = saved_part(state)
+        steps = list(_of_pool(own, saved, licensed))
+        for name, seats in saved.table.features.items():
+            if name in licensed:
+                steps += _of_feature(own.table.features[name], seats, state)
+            elif seats.target or seats.limits or seats.retired:
+                steps.append(_Step(f"the settings of {name}: the feature is not licensed", None))
+        return steps
+
+
+def _check(saved: PoolState) -> None:
+    """Raise ValidationError if `PUT /v1/pool` would refuse the settings of a saved pool."""
+    given = {"shown_as": saved.shown_as, "muted": saved.muted, "mail_to": saved.mail_to}
+    msgspec.convert({"ttl": saved.ttl_s, **given}, PoolSettings)
+    for contact in saved.contacts.values():
+        msgspec.convert({"contact": contact}, PoolSettings)
+
+
+def _of_pool(own: PoolState, saved: PoolState, licensed: set[str]) -> Iterator[_Step]:
+    """The differences in the settings of the whole pool."""
+    public = SetPool(public=saved.public, public_names=saved.public_names)
+    ttl = shown_duration(saved.ttl_s), shown_duration(own.ttl_s)
+    for what, (new, old), command in (
+        ("ttl", ttl, SetPool(ttl_s=saved.ttl_s)),
+        ("name", (saved.shown_as, own.shown_as), SetPool(shown_as=saved.shown_as)),
+        ("without a token people see", (_sight(saved), _sight(own)), public),
+        ("muted notices", map(", ".join, (saved.muted, own.muted)), SetPool(muted=saved.muted)),
+        (
+            "notices by mail also to",
+            map(", ".join, (saved.mail_to, own.mail_to)),
+            SetPool(mail_to=saved.mail_to),
+        ),
+    ):
+        yield from _if_other(what, new, old, command)
+    for name in sorted(saved.contacts.keys() | own.contacts.keys()):
+        what = f"whom to ask about {name}" if name else "whom to ask"
+        new, old = one_line(saved.contacts.get(name, "")), own.contacts.get(name, "")
+        if name and new and new != old and name not in licensed:
+            yield _Step(f"{what}: the feature is not licensed", None)
+        else:
+            yield from _if_other(what, new, old, SetPool(contacts=((name, new),)))
+
+
+def _of_feature(own: FeatureSeats, saved: FeatureSeats, state: PoolState) -> Iterator[_Step]:
+    """The differences in the settings of a feature; a distribution has to fit the seats left."""
+    name = own.feature
+    retire = AddAllocations(name, own.retired - saved.retired, "")
+    yield from _if_other(f"retired seats of {name}", str(saved.retired), str(own.retired), retire)
+    target, before = (tuple(sorted((seats.target or {}).items())) for seats in (saved, own))
+    what = f"distribution of {name}"
+    if unknown := [server for server, _ in target if server not in state.voters]:
+        yield _Step(f"{what}: no server {unknown[0]} is in this pool", None)
+    elif saved.own_target or own.own_target:
+        new, old = format_distribution(target), format_distribution(before)
+        yield from _if_other(what, new, old, SetDistribution(name, target))
+    for server in sorted(saved.limits.keys() | own.limits.keys()):
+        what = f"borrowing of {name} at {server}" if server else f"borrowing of {name}"
+        limits, had = (seats.limits.get(server, BorrowingLimits()) for seats in (saved, own))
+        if server and server not in state.servers:
+            yield _Step(f"{what}: no such server is in this pool", None)
+        else:
+            command = SetBorrowing(name, server, limits, tuple(asdict(limits)))
+            yield from _if_other(what, _shown(limits), _shown(had), command)
+
+
+def _if_other(what: str, new: str, old: str, command: Command) -> Iterator[_Step]:
+    if new != old:
+        yield _Step(f"{what}: {new or 'none'} (was: {old or 'none'})", command)
+
+
+def _sight(state: PoolState) -> str:
+    if not state.public:
+        return "nothing"
+    return "seats and names" if state.public_names else "seats"
+
+
+def _shown(limits: BorrowingLimits) -> str:
+    given = ((name, value) for name, value in asdict(limits).items() if value is not None)
+    return ", ".join(f"{name} {str(value).lower()}" for name, value in given)

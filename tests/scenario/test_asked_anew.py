@@ -1,0 +1,28 @@
+"""A program that asks again without an `id` is in the queue once."""
+
+import asyncio
+
+from support.scenario_calls import take
+
+from licraft.testing import InProcessPool
+from licraft.wire import SLICE_S, CheckoutRequest, ClientInfo
+
+
+async def test_the_queue_has_a_program_once_while_its_old_place_is_kept():
+    async with InProcessPool(3, ttl_s=600.0) as pool:
+        await pool.install({"cad": 1})
+        await take(pool, "alpha")
+
+        async def wait(user):
+            request = CheckoutRequest("cad", wait=SLICE_S, client=ClientInfo(user=user))
+            while True:
+                await pool.checkout("beta", request)
+
+        waiting = [asyncio.create_task(wait(user)) for user in ("ann", "bob")]
+        await pool.advance(SLICE_S + 1.0)
+        assert pool.server("beta").feature("cad").waiting == 4
+        queue = await pool.server("gamma").queue()
+        assert sorted(one.client.user for one in queue.waiting) == ["ann", "bob"]
+        assert [one.place for one in queue.waiting] == [1, 2]
+        for task in waiting:
+            task.cancel()

@@ -1,0 +1,86 @@
+"""An administrator has any server reload, restart or stop, and reads its log."""
+
+import asyncio
+
+import pytest
+
+from licraft.pool_bodies import LogLine
+from licraft.server.log.requester import REQUESTER, Requester
+from licraft.testing import InProcessPool
+
+
+class Process:
+    """Notes the orders that a server's process would obey."""
+
+    def __init__(self, name):
+        self.name = name
+        self.obeys = ["reload", "restart", "stop"]
+        self.got = []
+        self.obey = self.got.append
+
+    def orders(self):
+        return self.obeys
+
+    def lines(self):
+        return [LogLine("2026-11-21T12:00:00Z", "info", f"this is {self.name}")]
+
+
+def with_processes(pool):
+    for name in pool.running:
+        pool.server(name).services.process = Process(name)
+    return {name: pool.server(name).services.process for name in pool.running}
+
+
+@pytest.mark.parametrize("asked", ["alpha", "gamma"])
+@pytest.mark.parametrize("order", ["reload", "restart", "stop"])
+async def test_the_named_server_alone_gets_the_order_and_the_audit_has_it(asked, order):
+    async with InProcessPool(3) as pool:
+        processes, services = with_processes(pool), pool.server(asked).services
+        REQUESTER.set(Requester("erika", "10.0.0.9"))
+        assert await services.order("gamma", order) is None
+        await pool.advance(1.0)
+        assert [process.got for process in processes.values()] == [[], [], [order]]
+        record = pool.server("beta").audit(0).records[-1]
+        assert (record.who, record.what) == ("erika", f"signal server server=gamma to={order}")
+        assert [line.text for line in (await services.log("gamma")).lines] == ["this is gamma"]
+
+
+async def test_a_server_that_the_majority_needs_ends_only_anyway():
+    async with InProcessPool(3) as pool:
+        processes, services = with_processes(pool), pool.server("alpha").services
+        pool.crash("gamma")
+        for order in ("restart", "stop"):
+            refusal = await services.order("beta", order)
+            assert (refusal.status, refusal.field) == (409, "anyway")
+            assert "only 1 of 3 servers work" in refusal.detail
+        assert (await services.order("gamma", "reload")).detail == "gamma does not answer"
+        assert (await services.log("delta")).status == 404
+        assert await services.order("beta", "reload") is None
+        assert await services.order("beta", "stop", anyway=True) is None
+        await pool.advance(1.0)
+        assert processes["beta"].got == ["reload", "stop"]
+
+
+async def test_a_server_that_is_about_to_stop_counts_in_no_majority():
+    async with InProcessPool(3) as pool:
+        with_processes(pool)
+        services = pool.server("alpha").services
+        first, second = await asyncio.gather(
+            *(services.order(n, "stop") for n in ("beta", "gamma"))
+        )
+        assert (first, second.field) == (None, "anyway")
+        assert (await pool.server("gamma").services.order("alpha", "restart")).field == "anyway"
+
+
+async def test_an_order_that_cannot_be_audited_or_obeyed_is_not_given():
+    async with InProcessPool(3) as pool:
+        processes, services = with_processes(pool), pool.server("alpha").services
+        processes["beta"].obeys = ["reload"]
+        assert "use its service there" in (await services.order("beta", "stop")).detail
+        pool.crash("beta")
+        pool.crash("gamma")
+        await pool.advance(10.0)
+        assert (await services.order("alpha", "stop", anyway=True)).status == 503
+        await pool.advance(1.0)
+        assert [process.got for process in processes.values()] == [[], [], []]
+        assert (await services.log("alpha")).lines

@@ -1,0 +1,54 @@
+"""The log that a server keeps for its page is bounded, and has no secrets."""
+
+import logging
+import secrets
+import signal
+
+import pytest
+
+from licraft.server.administration.own_process import MOST_CHARS, MOST_LINES, OwnProcess
+
+
+@pytest.fixture
+def process():
+    process = OwnProcess()
+    process.log = logging.Logger("a server")
+    process.log.addHandler(process)
+    return process
+
+
+def test_the_last_lines_are_kept_and_cut(process):
+    for number in range(MOST_LINES + 2):
+        process.log.warning("%d %s", number, "long " * MOST_CHARS)
+    lines = process.lines()
+    assert (len(lines), lines[0].text[:2], lines[0].level) == (MOST_LINES, "2 ", "warning")
+    assert {len(line.text) for line in lines} == {MOST_CHARS}
+
+
+@pytest.mark.parametrize(
+    ("logged", "kept"),
+    [
+        (f"found '{secrets.token_urlsafe(32)}'", "found '...'"),
+        (f"secret {secrets.token_hex(32)}.", "secret ...."),
+        ("found 'https://ann:pw@chat.example/T0/x?k=1';", "found 'https://chat.example/...';"),
+        ("beta is at http://10.0.0.12:7700 now", "beta is at http://10.0.0.12:7700 now"),
+        ("<b>ann</b> \udcff", "<b>ann</b> ?"),
+    ],
+)
+def test_secrets_are_left_out_and_other_text_stays(process, logged, kept):
+    process.log.error("%s", logged)
+    process.log.error("failed", exc_info=ValueError(logged))
+    assert [line.text for line in process.lines()] == [kept, f"failed: ValueError: {kept}"]
+
+
+@pytest.mark.parametrize(
+    ("heard", "orders"),
+    [
+        ((), []),
+        ((signal.SIGHUP, signal.SIGTERM), ["reload"]),
+        ((signal.SIGHUP, signal.SIGTERM, signal.SIGUSR2), ["reload", "restart", "stop"]),
+    ],
+)
+def test_a_process_obeys_by_the_signals_that_it_listens_to(process, monkeypatch, heard, orders):
+    monkeypatch.setattr(signal, "getsignal", lambda n: print if n in heard else signal.SIG_DFL)
+    assert process.orders() == orders
