@@ -65,9 +65,9 @@ function usePlan(file, installed) {
   return {
     // A pool that has never had a license can go on from the file, with its offline and booked seats.
     restores: ready && !installed.license.sequence && file.saved.pool === pool.value.pool,
-    settings: { body: saved, ...usePreview("v1/saved/preview", saved) },
-    policy: { body: policy, ...usePreview("v1/policy/preview", policy && JSON.stringify({ text: policy })) },
-    license: { body: license, ...usePreview("v1/license/preview", license) },
+    settings: { ...usePreview("v1/saved/preview", saved), body: saved },
+    policy: { ...usePreview("v1/policy/preview", policy && JSON.stringify({ text: policy })), body: policy },
+    license: { ...usePreview("v1/license/preview", license), body: license },
   };
 }
 

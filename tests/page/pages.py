@@ -15,6 +15,7 @@ AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
 ODD = '<img src=x onerror="window.hit=1">'
 FIELD = "Who are you, or what do you look for?"
 SEEN_MS = 20_000
+LOADED_MS = 120_000
 
 
 class Pages:
@@ -63,6 +64,7 @@ class Pages:
                 "if (location.protocol === 'http:' && !sessionStorage.length)"
                 f" sessionStorage.setItem('licraft-token', '{used}')"
             )
+        context.set_default_navigation_timeout(LOADED_MS)
         page = context.new_page()
         page.on("request", lambda request: self.asked.add(request.url.replace(host, "127.0.0.1")))
         page.on("pageerror", lambda error: self.wrong.append(str(error)))

@@ -59,6 +59,7 @@ def test_a_line_of_each_topic_leads_to_its_place(look, pool):
     page.unroute("**/v1/pool")
 
 
+@pytest.mark.long
 def test_filters_are_typed_into_the_search(look):
     page = look()
     field, features = page.get_by_role("searchbox", name=FIELD), page.locator(".feature h2")
@@ -78,6 +79,7 @@ def test_filters_are_typed_into_the_search(look):
     expect(page.locator("td.seats")).to_have_text(["2"])
 
 
+@pytest.mark.long
 def test_notices_are_changed_after_the_page_has_said_how(look, pool):
     page = look("#/settings")
     press(page, "Change the notices")
@@ -118,7 +120,9 @@ def test_the_page_counts_waiting_seats_as_the_queue_has_them(look, pool):
 
     def twice(page):
         answer_with(page, "queue*", queue | {"usual": {}})
-        answer_with(page, "feature-changes*", {"whole": True, "features": [cad], "gone": []})
+        answer_with(
+            page, "feature-changes*", {"whole": True, "features": [cad], "gone": [], "cursor": "c"}
+        )
 
     page = look(before=twice)
     expect(headline(page)).to_have_text("cad is full. Two more seats are waited for.")

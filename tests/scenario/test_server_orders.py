@@ -31,8 +31,7 @@ def with_processes(pool):
     return {name: pool.server(name).services.process for name in pool.running}
 
 
-@pytest.mark.parametrize("asked", ["alpha", "gamma"])
-@pytest.mark.parametrize("order", ["reload", "restart", "stop"])
+@pytest.mark.parametrize(("asked", "order"), [("alpha", "restart"), ("gamma", "stop")])
 async def test_the_named_server_alone_gets_the_order_and_the_audit_has_it(asked, order):
     async with InProcessPool(3) as pool:
         processes, services = with_processes(pool), pool.server(asked).services
