@@ -111,6 +111,7 @@ POOL: Body = {
     "contacts": {},
     "public": False,
     "public_names": False,
+    "concerns": [],
 }
 LICENSE: Body = {"sequence": 7, "text": "pool: acme\n", "codes": []}
 HOLDER: Body = {
