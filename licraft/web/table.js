@@ -6,7 +6,7 @@ const ALL_DRAWN = 200;
 /** The height of a row in a long table, as in style.css. */
 const ROW_PX = 40;
 /** The drawn rows change in steps of so many, and one step more lies above and below. */
-const STEP = 4;
+const STEP = 8;
 
 const collator = new Intl.Collator("en", { numeric: true });
 const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b));
@@ -18,18 +18,13 @@ const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b
  */
 export function Table({ label, columns, rows, sort, onSort, whole = false }) {
   const [step, setStep] = useState(0);
-  const [height, setHeight] = useState(0);
-  const scrolled = ({ target }) => {
-    setStep(Math.floor(target.scrollTop / ROW_PX / STEP));
-    setHeight(target.clientHeight);
-  };
   const sorted = useMemo(() => {
     const value = columns.find((column) => name(column) === sort.replace(/^-/, ""))?.value;
     const way = sort.startsWith("-") ? -1 : 1;
     return value ? rows.toSorted((a, b) => way * compare(value(a), value(b))) : rows;
   }, [rows, sort]);
   const long = !whole && rows.length > ALL_DRAWN;
-  const drawn = long ? Math.ceil((height || innerHeight) / ROW_PX) + 3 * STEP : rows.length;
+  const drawn = long ? Math.ceil(innerHeight / ROW_PX) + 3 * STEP : rows.length;
   const first = Math.max(0, Math.min((step - 1) * STEP, rows.length - drawn));
   const after = Math.max(0, rows.length - first - drawn);
   return html`<div
@@ -37,7 +32,7 @@ export function Table({ label, columns, rows, sort, onSort, whole = false }) {
     tabindex="0"
     role="region"
     aria-label=${label}
-    onScroll=${scrolled}
+    onScroll=${({ target }) => setStep(Math.floor(target.scrollTop / ROW_PX / STEP))}
   >
     <table aria-rowcount=${rows.length + 1}>
       <thead>
