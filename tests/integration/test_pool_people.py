@@ -177,7 +177,11 @@ def test_with_names_guests_see_people_but_not_the_work_of_administrators(busy):
 def test_who_reads_changes_nothing(busy):
     token = busy.licraft("admin", "add", "rita", "--role", "reads", at="alpha").stdout.strip()
     found = open_to(busy, token)
-    looks = {call.name for call in CALLS if call.method == "GET"} - {"events", "saved"}
+    looks = {call.name for call in CALLS if call.method == "GET"} - {
+        "events",
+        "saved",
+        "server_log",
+    }
     assert found.keys() == looks | {"preview_license", "preview_policy", "ask"}
     assert (found["me"]["role"], found["me"]["name"]) == ("reads", "rita")
     roles = [busy.ask("alpha", "GET", "/v1/me", token=t)["role"] for t in (busy.client, busy.admin)]
