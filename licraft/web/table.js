@@ -13,16 +13,17 @@ const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b
 
 /**
  * A column has a `title` and a `cell`, maybe a `kind` (its class) and a `value` to sort by. `sort` is a
- * title in lower case, with a minus before it for the other way round.
+ * title in lower case, with a minus before it for the other way round. A `whole` table has all
+ * rows drawn, so they may differ in height.
  */
-export function Table({ label, columns, rows, sort, onSort }) {
+export function Table({ label, columns, rows, sort, onSort, whole = false }) {
   const [step, setStep] = useState(0);
   const sorted = useMemo(() => {
     const value = columns.find((column) => name(column) === sort.replace(/^-/, ""))?.value;
     const way = sort.startsWith("-") ? -1 : 1;
     return value ? rows.toSorted((a, b) => way * compare(value(a), value(b))) : rows;
   }, [rows, sort]);
-  const long = rows.length > ALL_DRAWN;
+  const long = !whole && rows.length > ALL_DRAWN;
   const drawn = long ? Math.ceil(innerHeight / ROW_PX) + 3 * STEP : rows.length;
   const first = Math.max(0, Math.min((step - 1) * STEP, rows.length - drawn));
   const after = Math.max(0, rows.length - first - drawn);
