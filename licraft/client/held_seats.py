@@ -52,6 +52,8 @@ ASK_AT_ONCE, TURN_S = 10, 1.0
 
 A request that still waits in a server's queue then lets the next one ask.
 """
+ENDING_DAYS = 30
+"""How many days before the end of a license the client warns of it."""
 HERE = "offline"
 """In place of a server's URL: this machine has the seats itself."""
 
@@ -104,6 +106,7 @@ class Keeper:
         # When the first checkout is due or ends; until `_quiet_until` there is nothing to do.
         self._first_due, self._quiet_until = math.inf, -math.inf
         self._stopped = False
+        self._told_ends: set[tuple[str, str | None]] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._errands: set[asyncio.Task[object]] = set()
 
@@ -135,6 +138,14 @@ class Keeper:
         else:
             self._first_due = min(self._first_due, due_at)
             self._quiet_until = min(self._quiet_until, due_at)
+        if hold.expires_in_days is not None and hold.expires_in_days <= ENDING_DAYS:
+            self._tell_end(hold)
+
+    def _tell_end(self, hold: Hold) -> None:
+        """Warn that the license of a feature ends soon, once for each last day."""
+        if (end := (hold.feature, hold.expires)) not in self._told_ends:
+            self._told_ends.add(end)
+            log.warning("the license of %s expires on %s, at the end of the day (UTC)", *end)
 
     def drop(self, hold: Hold) -> None:
         """Stop renewing `hold`, and asking for new seats in its place."""

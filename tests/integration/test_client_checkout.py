@@ -49,6 +49,20 @@ def test_a_seat_is_held_and_checked_in(pool):
     assert seat.token not in repr(seat)
 
 
+def test_the_end_of_a_license_is_one_warning_for_each_feature_and_day(pool, caplog):
+    alpha = pool.members[0]
+    ends = [("cad", "2027-06-30", 31), *[("cad", "2026-12-31", 30)] * 2, ("sim", "2026-12-31", 0)]
+    with Client(pool.urls) as client:
+        for feature, day, days in ends:
+            told = {"expires": day, "expires_in_days": days}
+            alpha.plan(GRANT, Reply(201, lambda body, t=told: {**alpha.authorization(body), **t}))
+            client.checkout(feature).checkin()
+    assert [(record.levelname, record.getMessage()) for record in caplog.records] == [
+        ("WARNING", f"the license of {feature} expires on 2026-12-31, at the end of the day (UTC)")
+        for feature in ("cad", "sim")
+    ]
+
+
 def test_async_seats_with_await_and_with_async_with(pool):
     async def use():
         async with AsyncClient(pool.urls) as client:
