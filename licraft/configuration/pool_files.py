@@ -15,6 +15,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
+from typing import cast
+
+import yaml
 
 from licraft.configuration.addresses import HostPort, is_loopback, parse_address
 from licraft.configuration.authority import Certificate, issue, make_authority, signing
@@ -31,6 +34,11 @@ TOKEN_BYTES = 32
 SECRET_BYTES = 32
 RESERVED = ("ca", "vendor")
 """Names that no server can have: its certificate would take the place of another file."""
+SHARED = (
+    *("vendor_keys", "expiry_grace", "lease", "ttl", "drift", "borrowing", "leader_handback"),
+    *("notify", "log", "usage_keep", "usage_names"),
+)
+"""The keys of the configuration that a server that joins has as the others have them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,6 +182,9 @@ def write_joining(
     """
     tokens = (directory / "admin.token").exists()
     config = _configuration(pool, new, [*others, new.listed], tokens=tokens, join=True)
+    models = (directory / f"{other.name}.yaml" for other in others)
+    if model := next(filter(Path.exists, models), None):
+        config = _like(model, config)
     parse_settings(config, source=f"{new.name}.yaml", folder=directory, environ={})
     units = [_unit(new)] if any(directory.glob("*.service")) else []
     names = [f"{new.name}.{kind}" for kind in ("crt", "key", "yaml")]
@@ -192,6 +203,19 @@ def write_joining(
         for file in files:
             write_new(directory / file.name, file.text, file.mode)
     return files
+
+
+def _like(model: Path, config: str) -> str:
+    """A configuration with the shared keys of the file `model`; raises SettingsError."""
+    load_settings(model, {})
+    theirs, own = (cast("dict[str, object]", read_yaml(t)) for t in (read_text(model), config))
+    for key in SHARED:
+        if key in theirs and theirs[key] != own.get(key):
+            flow = yaml.safe_dump([theirs[key]], default_flow_style=True, sort_keys=False)
+            line = f"{key}: {flow.strip()[1:-1]}\n"
+            found = re.search(rf"^{key}:.*\n", config, re.MULTILINE)
+            config = config.replace(found[0], line) if found else config + line
+    return config
 
 
 @contextmanager

@@ -125,6 +125,34 @@ def test_a_server_that_joins_has_a_unit_if_the_others_have_one(tmp_path, units):
     assert write_joining(tmp_path, "acme", listed, new, NOW) == []
 
 
+SITE = """
+notify:
+  # Ann reads these.
+  mail: {to: [ann@example.com, bob@example.com], from: licraft@example.com, server: "smtp:587"}
+  webhook:
+    url: https://chat.example.com/hook?a=1&b=2
+usage_keep: 400d
+usage_names: false
+"""
+
+
+def test_a_server_that_joins_has_the_settings_of_the_site(tmp_path):
+    plan = PoolPlan("acme", local_servers(3, 7700))
+    write_pool(tmp_path, plan, NOW)
+    (tmp_path / "alpha.yaml").unlink()
+    beta = tmp_path / "beta.yaml"
+    text = beta.read_text().replace("[vendor.pub]", "[vendor.pub, other.pub]")
+    beta.write_text(text.replace("ttl: 60s", "ttl: 10m") + SITE)
+    listed = [server.listed for server in plan.servers]
+    new = PlannedServer("delta", "127.0.0.1", 7703, 7803)
+    write_joining(tmp_path, "acme", listed, new, NOW)
+    theirs, own = load_settings(beta, {}), load_settings(tmp_path / "delta.yaml", {})
+    assert (own.notify, own.vendor_keys) == (theirs.notify, theirs.vendor_keys)
+    assert (own.ttl_s, own.usage_keep_s, own.usage_names) == (600, 400 * 86_400, False)
+    assert (own.server, own.join, own.data_dir.name) == ("delta", True, "delta")
+    assert write_joining(tmp_path, "acme", listed, new, NOW) == []
+
+
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 def test_systemd_takes_a_unit(tmp_path):
     assert run(tmp_path / "pool", "--systemd", "--servers", "1").exit_code == 0
