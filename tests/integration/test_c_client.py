@@ -14,6 +14,7 @@ import ssl
 import subprocess
 import sys
 import time
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -28,6 +29,7 @@ from docs.page import File, steps
 from test_client_life import authority as authority
 from test_pool_proof import bound_code, install, request_of
 
+from licraft.configuration.authority import issue, make_authority
 from licraft.licensing.keys import generate, public_text
 
 pytest_plugins = ["support.pool_fixtures"]
@@ -233,6 +235,23 @@ def test_https_servers_are_checked_with_the_given_authority(commands, authority)
         wary = Program(commands, pool.urls)
         assert wary.do("checkout 0 cad").startswith(f"checkout {UNAVAILABLE} no license server")
         wary.close()
+    finally:
+        pool.close()
+
+
+def test_an_expired_authority_is_not_blamed_on_the_server_alone(commands, tmp_path):
+    now = datetime.now(UTC)
+    old = make_authority("acme", now - timedelta(days=4000))
+    shown = issue(old, "alpha", "127.0.0.1", now, https=True)
+    (tmp_path / "ca.crt").write_text(old.cert)
+    (tmp_path / "alpha.pem").write_text(shown.cert + shown.key)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "alpha.pem")
+    pool = FakePool(1, tls=context)
+    try:
+        program = Program(commands, pool.urls, ca=tmp_path / "ca.crt")
+        assert "has expired, or this program's ca.crt has" in program.do("checkout 0 cad")
+        program.close()
     finally:
         pool.close()
 

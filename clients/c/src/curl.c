@@ -123,6 +123,10 @@ static void wires_turn(void *wires, double seconds) {
         request->done = news = 1;
         if (result == CURLE_OK)
             curl_easy_getinfo(message->easy_handle, CURLINFO_RESPONSE_CODE, &request->status);
+        /* OpenSSL has one message for the certificates of both sides. */
+        if (strstr(request->fault, "certificate has expired"))
+            snprintf(request->fault, FAULT_SIZE, "%s",
+                     "the server's certificate has expired, or this program's ca.crt has");
         if (!*request->fault)
             snprintf(request->fault, FAULT_SIZE, "%s", curl_easy_strerror(result));
     }
