@@ -41,6 +41,8 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
         ("licraft vendor keygen vendor && cp vendor/vendor.pub pool/other.pub",),
         ("sed -i 's/vendor.pub/other.pub/' pool/alpha.yaml",),
         ("licraft deploy --dir pool", "alpha: got other.pub and server.yaml; reloaded"),
+        ("sed -i '/name: alpha/{p;s/alpha/beta/;s/:7/:8/g}' pool/alpha.yaml",),
+        ("licraft deploy --dir pool", "alpha: got server.yaml; reloaded"),
         ("cat pool/ca.key >> pool/ca.crt",),
         ("licraft deploy --dir pool", "...has the key of ca.key, which no server gets", 2),
         ("licraft init new --pool other --server beta=10.0.0.12:7700:7800",),

@@ -406,5 +406,5 @@ def _installed(text: str) -> Settings | None:
 
 
 def _at_start(settings: Settings | None) -> Settings | None:
-    """The settings that a server reads only when it starts."""
-    return settings and settings.model_copy(update={"vendor_keys": []})
+    """The settings that a server reads only when it starts; the pool has its own list of others."""
+    return settings and settings.model_copy(update={"vendor_keys": [], "servers": [settings.own]})
