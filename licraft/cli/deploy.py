@@ -8,7 +8,8 @@ import click
 
 from licraft.cli.common.deployment import Deployment
 from licraft.cli.common.folder_pool import FolderPool, folder_options
-from licraft.configuration.pool_folder import LOGIN, replace_file
+from licraft.configuration.pool_files import replace_file
+from licraft.configuration.pool_folder import LOGIN
 
 
 def _login(context: click.Context, parameter: click.Parameter, login: str) -> str:

@@ -1,6 +1,7 @@
 """The files of a pool: `licraft init`, `demo` and `server add` write them, never over others.
 
-Only a certificate for https takes the place of the one before.
+Only a certificate for https takes the place of the one before, and configurations get the name of
+a server that joins.
 
 Private keys and tokens are created for their owner alone (mode 0600).
 """
@@ -10,8 +11,9 @@ from __future__ import annotations
 import os
 import re
 import secrets
+import stat
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -32,6 +34,7 @@ NAMES = ("alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "
 PEER_PORT_OFFSET = 100
 TOKEN_BYTES = 32
 SECRET_BYTES = 32
+PRIVATE = 0o600
 RESERVED = ("ca", "vendor")
 """Names that no server can have: its certificate would take the place of another file."""
 SHARED = (
@@ -178,13 +181,14 @@ def write_joining(
     """Write the files of a server that is to join `pool`; returns none if they are there.
 
     `directory` is the one that `licraft init` wrote: the certificate needs the pool's authority.
-    Raises SettingsError if that is missing, or if another server has the name or an address.
+    Raises SettingsError if that is missing, or if another server has the name or an address. The
+    configurations of the `others` get the new server, and are among the files that are returned.
     """
     tokens = (directory / "admin.token").exists()
     config = _configuration(pool, new, [*others, new.listed], tokens=tokens, join=True)
-    models = (directory / f"{other.name}.yaml" for other in others)
-    if model := next(filter(Path.exists, models), None):
-        config = _like(model, config)
+    kept = [other for other in others if (directory / f"{other.name}.yaml").exists()]
+    if kept:
+        config = _like(directory / f"{kept[0].name}.yaml", config)
     parse_settings(config, source=f"{new.name}.yaml", folder=directory, environ={})
     units = [_unit(new)] if any(directory.glob("*.service")) else []
     names = [f"{new.name}.{kind}" for kind in ("crt", "key", "yaml")]
@@ -202,7 +206,30 @@ def write_joining(
         (directory / _data_dir(new)).mkdir(parents=True, mode=0o700, exist_ok=True)
         for file in files:
             write_new(directory / file.name, file.text, file.mode)
+    names = [other.name for other in others]
+    for other in kept:
+        path = directory / f"{other.name}.yaml"
+        if text := _relisted(path, names, [*kept, new.listed]):
+            replace_file(path, text)
+            files.append(PoolFile(path.name, text))
     return files
+
+
+def _relisted(path: Path, names: Sequence[str], needed: Sequence[ListedServer]) -> str:
+    """A configuration that lists the `needed` servers, and of its own only those with `names`.
+
+    A server that has lost its data lets in only the servers of its list. The result is empty if the
+    file is faulty, or has the list in a form that cannot be replaced.
+    """
+    with suppress(SettingsError, TextError):
+        before = load_settings(path, {}).servers
+        listed = {s.name: ListedServer(s.name, s.api, s.peer) for s in before if s.name in names}
+        listed |= {server.name: server for server in needed if server.name not in listed}
+        text = _with_list(read_text(path), [*listed.values()])
+        after = parse_settings(text, source=path.name, folder=path.parent, environ={}).servers
+        if [server.name for server in after] == [*listed]:
+            return text
+    return ""
 
 
 def _like(model: Path, config: str) -> str:
@@ -252,6 +279,24 @@ def write_new(path: Path, text: str, mode: int = 0o644) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with os.fdopen(descriptor, "w", encoding="utf-8") as file:
         file.write(text)
+
+
+def replace_file(path: Path, text: str, mode: int = 0o644) -> None:
+    """Put a whole file in the place of another, with its owner and mode; raises SettingsError."""
+    path = path.resolve()
+    aside = path.with_name(f"{path.name}.new")
+    try:
+        aside.unlink(missing_ok=True)
+        write_new(aside, text, mode)
+        with suppress(FileNotFoundError, PermissionError):
+            before = path.stat()
+            os.chown(aside, before.st_uid, before.st_gid)
+            aside.chmod(stat.S_IMODE(before.st_mode) & (0o770 if mode == PRIVATE else 0o777))
+        with aside.open("rb") as file:
+            os.fsync(file.fileno())
+        aside.replace(path)
+    except OSError as fault:
+        raise SettingsError(str(path), [f"cannot be written: {fault.strerror}"]) from fault
 
 
 def _files(plan: PoolPlan, now: datetime) -> Iterator[PoolFile]:
@@ -328,7 +373,10 @@ def _lines(listed: Sequence[ListedServer]) -> str:
 
 def with_servers(text: str, listed: Sequence[ListedServer]) -> str:
     """A configuration with other `servers`, which form a pool: none of them joins one."""
-    text = re.sub(r"^join:.*\n", "", text, flags=re.MULTILINE)
+    return _with_list(re.sub(r"^join:.*\n", "", text, flags=re.MULTILINE), listed)
+
+
+def _with_list(text: str, listed: Sequence[ListedServer]) -> str:
     servers = f"servers:\n{_lines(listed)}\n"
     return re.sub(r"^servers:.*\n(?:[ \t-].*\n)*", lambda _: servers, text, flags=re.MULTILINE)
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import re
 import secrets
-import stat
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -13,7 +11,7 @@ from pathlib import Path
 
 from licraft.configuration.addresses import parse_address
 from licraft.configuration.loading import load_settings
-from licraft.configuration.pool_files import TOKEN_BYTES, write_new
+from licraft.configuration.pool_files import PRIVATE, TOKEN_BYTES, replace_file
 from licraft.configuration.settings import Settings
 from licraft.errors import SettingsError, TextError
 from licraft.texts import read_text, tokens
@@ -24,7 +22,6 @@ LOGIN = "ssh.txt"
 """The file of the folder that keeps the login for the servers' machines."""
 REMOVED = "removed"
 ROLES = ("client", "admin")
-PRIVATE = 0o600
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,24 +95,6 @@ def read_servers(folder: Path) -> list[FolderServer]:
     if not found:
         raise SettingsError(str(folder), ["has no configuration: --dir names the pool's folder"])
     return sorted(found.values(), key=lambda s: s.settings.servers.index(s.settings.own))
-
-
-def replace_file(path: Path, text: str, mode: int = 0o644) -> None:
-    """Put a whole file in the place of another, with its owner and mode; raises SettingsError."""
-    path = path.resolve()
-    aside = path.with_name(f"{path.name}.new")
-    try:
-        aside.unlink(missing_ok=True)
-        write_new(aside, text, mode)
-        with suppress(FileNotFoundError, PermissionError):
-            before = path.stat()
-            os.chown(aside, before.st_uid, before.st_gid)
-            aside.chmod(stat.S_IMODE(before.st_mode) & (0o770 if mode == PRIVATE else 0o777))
-        with aside.open("rb") as file:
-            os.fsync(file.fileno())
-        aside.replace(path)
-    except OSError as fault:
-        raise SettingsError(str(path), [f"cannot be written: {fault.strerror}"]) from fault
 
 
 def add_token(servers: Sequence[FolderServer], role: str) -> list[Path]:

@@ -22,8 +22,8 @@ from licraft.configuration.authority import (
     make_authority,
     prolong,
 )
-from licraft.configuration.pool_files import authority_in
-from licraft.configuration.pool_folder import PRIVATE, FolderServer, replace_file
+from licraft.configuration.pool_files import PRIVATE, authority_in, replace_file
+from licraft.configuration.pool_folder import FolderServer
 from licraft.errors import SettingsError, TextError
 from licraft.texts import read_pem
 from licraft.values import url

@@ -74,7 +74,10 @@ def test_a_pool_grows_restarts_and_loses_its_leader(make_pool):
     pool = make_pool({"cad": SEATS})
     granted = pool.checkout("beta")
     assert granted.status == 201
+    config = pool.directory / "alpha.yaml"
+    not_deployed = config.read_text()
     join(pool, "delta", at="alpha")
+    config.write_text(not_deployed)
     wait_for(lambda: all_up(pool), 10, "four servers are up")
     seats_add_up(pool)
     assert pool.checkout("delta").status == 201  # It has borrowed.
@@ -85,6 +88,7 @@ def test_a_pool_grows_restarts_and_loses_its_leader(make_pool):
     wait_for(lambda: all_up(pool), 10, "all know four servers after the restart")
     seats_add_up(pool)
     assert "differs from the pool's own: delta is not in it" in logged(pool, "alpha")
+    assert "delta is not in it" not in logged(pool, "beta")
 
     # Four servers: two are no majority, three are.
     leader = pool.leader()

@@ -125,6 +125,24 @@ def test_a_server_that_joins_has_a_unit_if_the_others_have_one(tmp_path, units):
     assert write_joining(tmp_path, "acme", listed, new, NOW) == []
 
 
+def test_the_other_configurations_list_a_server_that_joins_and_none_that_has_left(tmp_path):
+    plan = PoolPlan("acme", local_servers(3, 7700))
+    write_pool(tmp_path, plan, NOW)
+    alpha, beta, _ = (server.listed for server in plan.servers)
+    moved = tmp_path / "beta.yaml"
+    moved.write_text("join: true\n" + moved.read_text().replace(":7701", ":7709"))
+    moved.chmod(0o640)
+    new = PlannedServer("delta", "127.0.0.1", 7702, 7802)
+    written = [file.name for file in write_joining(tmp_path, "acme", [alpha, beta], new, NOW)]
+    assert written[-3:] == ["delta.yaml", "alpha.yaml", "beta.yaml"]
+    for name in written[-3:]:
+        listed = load_settings(tmp_path / name, {}).servers
+        assert [server.name for server in listed] == ["alpha", "beta", "delta"]
+    kept = load_settings(moved, {})
+    assert (kept.join, kept.own.api) == (True, "http://127.0.0.1:7709")
+    assert moved.stat().st_mode & 0o777 == 0o640
+
+
 SITE = """
 notify:
   # Ann reads these.
