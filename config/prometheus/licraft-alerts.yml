@@ -46,7 +46,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the seats of {{ $labels.feature }} are in use."
-          description: licraft authorizations --feature {{ $labels.feature }} says who has them.
+          description: licraft holders --feature {{ $labels.feature }} says who has them.
 
       - alert: LicraftOverdraft
         expr: max without (instance, server) (licraft_pool_seats_overdrawn) > 0
@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: >-
             Somebody has waited for seats of {{ $labels.feature }} for {{ $value | humanizeDuration }}.
-          description: licraft authorizations --feature {{ $labels.feature }} says who has them.
+          description: licraft holders --feature {{ $labels.feature }} says who has them.
 
       - alert: LicraftTrouble
         expr: max without (instance, server) (licraft_trouble_lines) > 0

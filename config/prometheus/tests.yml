@@ -80,7 +80,7 @@ tests:
           - exp_labels: {severity: warning, pool: acme, feature: cad}
             exp_annotations:
               summary: 96% of the seats of cad are in use.
-              description: licraft authorizations --feature cad says who has them.
+              description: licraft holders --feature cad says who has them.
 
   - name: Seats above the license are told after 5 minutes.
     interval: 1m
@@ -153,7 +153,7 @@ tests:
           - exp_labels: {severity: warning, feature: cad}
             exp_annotations:
               summary: Somebody has waited for seats of cad for 11m 0s.
-              description: licraft authorizations --feature cad says who has them.
+              description: licraft holders --feature cad says who has them.
       - {eval_time: 24m, alertname: LicraftTrouble, exp_alerts: []}
       - eval_time: 25m
         alertname: LicraftTrouble

@@ -53,7 +53,7 @@ GROUPS = {
         "deploy": "Give the servers their files from the pool's folder.",
         "run": "Run one license server in the foreground.",
         "server": "List, add, drain and remove license servers.",
-        "pool": "Change, save and restore a pool, or print its key.",
+        "pool": "Change, save and restore a pool.",
         "renew": "Renew the pool's certificates, and give them to its servers.",
         "token": "Change an access token, and list the users of the old one.",
         "admin": "Give administrators tokens of their own.",

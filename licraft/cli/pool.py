@@ -1,4 +1,4 @@
-"""`licraft pool`: a pool's key, for its vendors, and a file from which a lost pool goes on."""
+"""`licraft pool`: a pool's settings, and a file from which a lost pool goes on."""
 
 from __future__ import annotations
 
@@ -43,36 +43,7 @@ if TYPE_CHECKING:
 
 @click.group()
 def pool() -> None:
-    """Change, save and restore a pool, or print its key."""
-
-
-@pool.command()
-@pool_options
-def request(pool: PoolOptions) -> None:
-    """Print a request for the vendor to bind licenses to this pool.
-
-    Mail it to your vendor: it has no secrets. License codes that are bound to the pool key
-    count in this pool alone, and programs can check that its servers belong to it.
-
-    \b
-    licraft pool request --server http://alpha:7700 > request.txt
-    """
-    with pool.client() as client:
-        seen = client.pool()
-    if not seen.pool_key:
-        raise PoolUnavailable(
-            f"server {seen.server} has not joined its pool yet: ask again in a moment"
-        )
-    name, key = printable(seen.pool), printable(seen.pool_key)
-    pool.print(
-        {"pool": seen.pool, "pool_key": seen.pool_key},
-        "Request for license codes that are bound to this pool\n"
-        f"  pool      {name}\n"
-        f"  pool key  {key}\n"
-        "The vendor makes each code with:\n"
-        f"  licraft vendor code --pool {name} --pool-key={key} --key vendor.key --feature ..."
-        " --count ...",
-    )
+    """Change, save and restore a pool."""
 
 
 _FOLDER = click.Path(path_type=Path, file_okay=False)
@@ -217,7 +188,7 @@ def restore(pool: PoolOptions, file: Path, directory: Path | None, now: bool) ->
     if bound := [code for code in codes if code.status == "other_pool"]:
         say(
             f"{len(bound)} license codes do not count: they are bound to the key of the lost pool."
-            " Send the vendor what `licraft pool request` prints"
+            " Send the vendor what `licraft license request` prints"
         )
 
 

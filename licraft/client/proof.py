@@ -131,7 +131,9 @@ class Verifier:
         """
         proof = granted.proof
         if not proof or proof.code is None:
-            return "sent no proof: is the pool's license bound to its key (`licraft pool request`)?"
+            return (
+                "sent no proof: is the pool's license bound to its key (`licraft license request`)?"
+            )
         seat = (granted.id, granted.feature, granted.count, granted.ttl)
         day = datetime.now(timezone.utc).date() if today is None else today
         try:

@@ -108,14 +108,14 @@ def make_code(
 
     `starts` and `expires` are UTC days, and the code counts on both. `version` covers itself and
     older ones. `pool` is the name of the only pool that may use the code, `pool_key` its key, as
-    `licraft pool request` prints it. `vendor` is the fingerprint of the key and `id` 16 random
+    `licraft license request` prints it. `vendor` is the fingerprint of the key and `id` 16 random
     letters and digits unless given. The code takes the place of those whose ids are in `replaces`.
     Raises LicenseError for all that `read_code` would refuse.
     """
     if pool_key is not None and not re.fullmatch(_POOL_KEY, str(pool_key)):
         raise LicenseError(
             f"{shown(pool_key)} is no pool key: expected the 43 letters, digits, - and _ that"
-            " `licraft pool request` prints"
+            " `licraft license request` prints"
         )
     if pool is not None and not NAME.fullmatch(str(pool)):
         raise LicenseError(f"no pool can have the name {shown(pool)}: expected {A_NAME}")

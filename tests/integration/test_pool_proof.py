@@ -25,7 +25,7 @@ GRANT, BEAT, CHECKIN = "/v1/authorizations", "/v1/heartbeats", "/v1/checkins"
 
 
 def request_of(pool: ServerPool, at: str) -> dict[str, str]:
-    """What `licraft pool request` prints for the vendor."""
+    """What `licraft license request` prints for the vendor."""
     return json.loads(pool.licraft("pool", "request", "--json", at=at).stdout)
 
 
@@ -103,7 +103,7 @@ def test_what_was_waited_for_longer_than_a_heartbeat_is_renewed_with_a_proof(poo
 def test_codes_that_are_not_bound_prove_nothing_and_the_seat_is_given_back(pool):
     name = pool.leader()
     with Client([pool.urls[name]], pool.client, vendor_key=vendor_key(pool)) as client:
-        with pytest.raises(NotProved, match="licraft pool request"):
+        with pytest.raises(NotProved, match="licraft license request"):
             client.checkout("cam")
         wait_for(lambda: pool.feature(name, "cam")["in_use"] == 0, 5, "given back")
     with Client([pool.urls[name]], pool.client) as client:

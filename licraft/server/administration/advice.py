@@ -21,7 +21,7 @@ _FULL, _RISING, _OVERDRAFT, _OFFLINE = _TOPICS = (
     "full for long: {}; `licraft report usage` says how many seats to buy",
     "denials rise: {}; `licraft top` shows the reasons",
     "overdraft in use: {}; the vendor may charge for it",
-    "offline while others lack seats: {}; `licraft offline list --pool` names the machines",
+    "offline while others lack seats: {}; `licraft offline list --all-machines` names the machines",
 )
 _NAMES = dict(zip(_TOPICS, ("full", "denials", "overdraft", "offline"), strict=True))
 

@@ -248,7 +248,7 @@ class LicenseKeeper:
             case CodeStatus.OTHER_POOL if code.pool in (None, state.pool):
                 raise LicenseError(
                     f"{what} is bound to the key of another pool: ask the vendor for one for what "
-                    "`licraft pool request` prints"
+                    "`licraft license request` prints"
                 )
             case CodeStatus.OTHER_POOL:
                 raise LicenseError(

@@ -128,7 +128,9 @@ def test_an_old_proof_is_refused_for_a_new_request():
 def test_no_proof_is_refused_and_says_what_to_do():
     answer = Server().grant("n")
     answer.proof = None
-    assert "licraft pool request" in (Verifier(public_text(VENDOR.public)).fault("n", answer) or "")
+    assert "licraft license request" in (
+        Verifier(public_text(VENDOR.public)).fault("n", answer) or ""
+    )
 
 
 # One for all examples: a code's random id must not change what is drawn.
