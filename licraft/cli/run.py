@@ -348,7 +348,7 @@ class Licenses:
             self._keeper.reread()
             return
         for path in missing:
-            log.warning("vendor key %s does not exist yet: its codes will not be trusted", path)
+            log.warning("vendor key %s does not exist yet: copy vendor.pub there", path)
         self._keeper.reread(keys)
 
 

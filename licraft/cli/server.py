@@ -301,15 +301,18 @@ def _steps(
     directory: Path, planned: PlannedServer, look: str, others: Sequence[str]
 ) -> Iterator[Step]:
     """The steps that remain when the pool has accepted a new server."""
-    from licraft.cli.common.next_steps import start_servers
+    from licraft.cli.common.next_steps import path, program, start_servers
+    from licraft.configuration.addresses import is_loopback
 
     yield from start_servers(directory, [planned], named=True)
     yield (
         f"Wait until {planned.name} has the pool's log. Until then its state is `joining`:",
         [look],
     )
+    if is_loopback(planned.host):
+        return  # The others are on this machine, and read their files where they are.
     yield (
-        f"Add {planned.name} to `servers` in the configurations of {', '.join(others)}.\n"
-        "   A server that is down now may need this address to find the pool again.",
-        [],
+        f"Give {', '.join(others)} their files, which list {planned.name} now.\n"
+        "   A server that is down now may need this address to find the pool again:",
+        [f"{program()} deploy --dir {path(directory, '')}"],
     )

@@ -105,7 +105,7 @@ async def start_server(settings: Settings) -> RunningServer:
     log.info("data_dir %s %s", settings.data_dir, "is new" if is_new else "has data")
     keys, missing = load_trusted_keys(settings.vendor_keys)
     for path in missing:
-        log.warning("vendor key %s does not exist yet: its codes will not be trusted", path)
+        log.warning("vendor key %s does not exist yet: copy vendor.pub there", path)
     config = ServerConfig(
         pool=settings.pool,
         server=settings.server,
