@@ -50,6 +50,7 @@ log = logging.getLogger(__name__)
 HANDBACK_S = 10.0
 _TRANSFERS, _TRANSFER_S = 3, 1.0
 _ANSWER_S = 0.4
+_ASK_AGAIN_S = 1.0
 _FORGET_EACH_S = 1.0
 _KEPT_EACH_S = 5.0
 _FREED = 500
@@ -322,8 +323,13 @@ class Leader:
         found = next_giver(seats, borrow, self._here.name, spare, passed)
         if found is None:
             # A slow server may have the last free seat: no request is denied before it answers.
-            if not borrow.need or next_giver(seats, borrow, self._here.name, spare, lost) is None:
+            slow = next_giver(seats, borrow, self._here.name, spare, lost) if borrow.need else None
+            if slow is None:
                 self._propose(EndBorrow(seats.feature, borrow.server, borrow.id, exhausted=True))
+            elif self._here.now() - self._asked[borrow.id, *slow] > _ASK_AGAIN_S:
+                # The question may not have been committed, or a snapshot has hidden it.
+                self._asked[borrow.id, *slow] = self._here.now()
+                self._propose(Solicit(seats.feature, borrow.server, borrow.id, *slow))
             return
         giver, level = found
         if giver == self._here.name:

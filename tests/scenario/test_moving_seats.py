@@ -7,7 +7,7 @@ import pytest
 from support.scenario_calls import allocated, beat, fate_of, refused, take
 
 from licraft.core.codec import decode_entry
-from licraft.core.commands import Borrow, Release, RenewLease
+from licraft.core.commands import Borrow, Release, RenewLease, Solicit
 from licraft.testing import DROPPED, LOST, UNHEARD, Fate, InProcessPool, late, twice
 from licraft.wire import Authorization, CheckoutRequest
 
@@ -249,6 +249,19 @@ async def test_a_free_seat_is_not_denied_because_its_server_is_slow():
         began_s = pool.now()
         assert (await refused(pool, "alpha")).code == "no_seats"
         assert pool.now() - began_s < 0.5
+
+
+@pytest.mark.parametrize("fate", [DROPPED, LOST])
+async def test_a_server_is_asked_again_if_the_leaders_question_is_lost(fate):
+    async with InProcessPool(3, threshold=1.0) as pool:
+        await pool.install({"cad": 3}, distribution={"cad": "gamma:3"})
+        pool.log.fate = fate_of(Solicit, fate)
+        taking = asyncio.ensure_future(take(pool, "beta", 3, wait=20.0))
+        await pool.advance(3.0)
+        assert not taking.done()
+        pool.log.fate = fate_of(Solicit, late(0.0))
+        await pool.until(taking.done, within_s=5.0)
+        assert allocated(pool, "beta") == {"beta": 3}
 
 
 async def test_a_new_leader_continues_a_borrow():

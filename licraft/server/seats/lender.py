@@ -28,6 +28,7 @@ class Lender:
     def __init__(self, here: Here, grants: Grants) -> None:
         self._here = here
         self._grants = grants
+        self._unanswered: set[Solicit] = set()
 
     def answer(self, event: Solicit) -> None:
         """Answer the leader, if it asks this server for seats for a borrow.
@@ -35,15 +36,17 @@ class Lender:
         It does so once `_released` has heard of the entries before: seats that have moved by them
         are not set aside any more.
         """
-        if event.giver == self._here.name:
+        if event.giver == self._here.name and event not in self._unanswered:
+            self._unanswered.add(event)
             asyncio.get_running_loop().call_soon(self._answer, event)
 
     def _answer(self, event: Solicit) -> None:
         seats = self._grants.state.table.features.get(event.feature)
         borrow = seats.pending.get(event.borrower) if seats else None
         if seats is None or borrow is None or borrow.id != event.borrow:
-            return
-        if self._may_give_to(borrow):
+            self._unanswered.discard(event)
+        elif self._may_give_to(borrow):
+            self._unanswered.discard(event)
             self.give(seats, borrow, event.level, leader=False)
         else:  # On a busy machine that may be over in a moment: to say "none" would be wrong.
             asyncio.get_running_loop().call_later(_AGAIN_S, self._answer, event)
