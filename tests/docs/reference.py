@@ -85,7 +85,10 @@ def _untold_fields(page: str, today: http_api.Manifest) -> Iterator[str]:
         else:
             fields = set() if "codes" in entry.get("values", ()) else {*entry}
         lacking = min((fields - words for words in sections), key=len)
-        yield from (f"{name}: {field} is not beside the others" for field in sorted(lacking))
+        yield from (
+            f"{name}: {field} is missing beside the other fields in docs/http.rst"
+            for field in sorted(lacking)
+        )
 
 
 def _plain(call: str) -> str:
