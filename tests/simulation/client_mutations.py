@@ -95,15 +95,12 @@ def one_too_many(self: FeatureSeats, server: str) -> int:
     return _lendable(self, server) + 1
 
 
+_retire = FeatureSeats.retire
+
+
 def retires_what_is_in_use(self: FeatureSeats, available: object) -> int:
-    """Seats too many are taken from whoever has them."""
-    taken = 0
-    for server in list(self.allocations):
-        count = min(self.allocations[server], max(0, self.over - taken))
-        if count:
-            self._add(server, -count)
-            taken += count
-    return taken
+    """Seats too many are taken from whoever has them, and the sums stay right."""
+    return _retire(self, list(self.allocations))
 
 
 def free_seats_stay(self: FeatureSeats, source: str, to: str, count: int):

@@ -474,7 +474,7 @@ OF_SERVERS = [
     Mutation(
         "adopts by whichever entry its issuer is down",
         {("licraft.server.log.replicated_state", "apply"): apply_changed(adopted_from_any_down)},
-        20,
+        60,
         {**LONG_MOVES, "faults": ("down twice",), "stays": (0.1, 1.0)},
         scenario=a_late_adoption_takes_no_seat_from_a_client,
     ),
@@ -508,7 +508,7 @@ OF_SERVERS = [
     Mutation(
         "takes the next move for the one that a snapshot hid",
         {(Moves, "restored"): restored_and_forgotten},
-        10,
+        40,
         {**MOVES, "faults": ("hidden move",), "calm_s": 1.0, "wanders": 0.5},
         scenario=a_move_that_a_snapshot_hid_is_not_made_up_for_by_the_next,
     ),
