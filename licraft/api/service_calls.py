@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
@@ -11,7 +13,9 @@ from licraft.pool_bodies import ServerLog
 from licraft.wire import ServerName
 
 _SERVER = Parameter("server", "path", ServerName, "The server's name", "beta")
-_ANYWAY = Parameter("anyway", "query", Literal["true"], "Also without a majority left", "true")
+# Not a Literal: of that, openapi-generator makes C that does not compile for these calls.
+_True = Annotated[str, Meta(pattern=r"^true$(?!\n)")]
+_ANYWAY = Parameter("anyway", "query", _True, "Also without a majority left", "true")
 _NOT_REACHED = {404: (Code.NOT_FOUND,), 409: (Code.INVALID_REQUEST,)}
 
 

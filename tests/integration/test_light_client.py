@@ -102,10 +102,11 @@ def wheels_fixture(tmp_path_factory):
 @pytest.fixture(name="python39")
 def python39_fixture():
     """The oldest Python, if there is one: pyenv puts a stand-in of this name into the path."""
-    found = shutil.which("python3.9")
-    if found is None or subprocess.run([found, "--version"], capture_output=True).returncode:
-        pytest.skip("no python3.9 here")
-    return found
+    for folder in os.get_exec_path():
+        found = shutil.which("python3.9", path=folder)
+        if found and not subprocess.run([found, "--version"], capture_output=True).returncode:
+            return found
+    return pytest.skip("no python3.9 here")
 
 
 def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
