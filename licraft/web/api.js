@@ -132,8 +132,9 @@ export async function signIn(token, name, { toChange = false } = {}) {
   });
 }
 
-/** Forget the token, and all that it has shown. */
+/** Forget the token, and all that it has shown. The new page comes from a server that answers. */
 export function signOut() {
   sessionStorage.clear();
-  location.reload();
+  if (base.peek()) location.replace(base.peek() + location.hash);
+  else location.reload();
 }

@@ -77,6 +77,15 @@ def test_a_change_that_was_typed_goes_to_another_server(look, pool):
     expect(row(page, "mesh")).to_be_visible()
 
 
+def test_signing_out_while_the_own_server_is_down_leads_to_another_one(look, pool):
+    page = look("#/holders", at="gamma")
+    expect(page.locator(".live")).to_have_text("live")
+    pool.kill("gamma")
+    expect(page.locator(".warning")).to_contain_text("gamma did not answer, so ")
+    press(page, "Sign out")
+    expect(page).to_have_url(re.compile(f"({pool.urls['alpha']}|{pool.urls['beta']})/#/holders"))
+
+
 def test_without_a_majority_no_seat_is_promised(look, pool):
     page = look("#/", at="alpha")
     free = row(page, "sim").locator(".free")
