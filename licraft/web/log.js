@@ -40,12 +40,10 @@ export function Log() {
     [found],
   );
   return html`<h1 class="heading">Changes by administrators</h1>
-    ${
-      mayChange() &&
-      html`<nav class="filters" aria-label="Logs of the servers">
-        ${pool.value.servers.map(({ name }) => html`<a href=${address({ page: "servers", of: name })}>Log of ${name}</a>`)}
-      </nav>`
-    }
+    <nav class="filters" aria-label="Other logs">
+      <a href=${address({ page: "use", span: "yesterday" })}>Yesterday's denials</a>
+      ${mayChange() && pool.value.servers.map(({ name }) => html`<a href=${address({ page: "servers", of: name })}>Log of ${name}</a>`)}
+    </nav>
     <section class="box everybody">
       <${Unread} asked=${asked} what="the audit log" />
       ${

@@ -101,6 +101,8 @@ def test_notices_are_changed_after_the_page_has_said_how(look, pool):
 
 def test_a_server_rereads_its_files_and_its_log_shows_that(look, pool):
     page = look("#/log")
+    denials = page.get_by_role("link", name="Yesterday's denials")
+    expect(denials).to_have_attribute("href", "#/use?span=yesterday")
     page.get_by_role("link", name="Log of beta").click()
     press(page, "Reread files", "Reread")
     page.get_by_label("Find in the log").fill("sighup")
