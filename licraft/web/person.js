@@ -42,7 +42,7 @@ export function Person({ field, name, known, queue, atLeast }) {
     ${denied.slice(0, TOLD).map(
       (one) => html`<div key=${one.feature}>
         <p>${who} was denied <${Link} feature=${one.feature} /> at ${moment(one.time)}: ${reasonOf(one)}.</p>
-        <${Check} feature=${one.feature} client=${one.client} seats=${one.count} before=${reasonOf(one)} />
+        <${Check} feature=${one.feature} client=${one.client} seats=${one.count} before=${reasonOf(one)} queue=${queue} />
       </div>`,
     )}
     ${
@@ -63,7 +63,7 @@ export function Person({ field, name, known, queue, atLeast }) {
 }
 
 /** Somebody of whom nothing is known may still ask whether a start would succeed. */
-export function Stranger({ name }) {
+export function Stranger({ name, queue }) {
   const [feature, setFeature] = useState("");
   return html`<div class="person">
     <p>Nobody called “<bdi>${name}</bdi>” has seats, waits, or was denied of late.</p>
@@ -74,14 +74,14 @@ export function Stranger({ name }) {
         ${names.value.toSorted().map((one) => html`<option value=${one}>${one}</option>`)}
       </select>
     </label>
-    ${feature && html`<${Check} feature=${feature} client=${{ user: name }} seats=${1} />`}
+    ${feature && html`<${Check} feature=${feature} client=${{ user: name }} seats=${1} queue=${queue} />`}
   </div>`;
 }
 
 const Link = ({ feature }) => html`<a href=${address({ feature })}>${feature}</a>`;
 
 /** Whether a checkout would be granted now; the reason is repeated unless it is the one of `before`. */
-function Check({ feature, client: { user, host }, seats, before }) {
+function Check({ feature, client: { user, host }, seats, before, queue }) {
   const query = new URLSearchParams({ count: seats, ...(user && { user }), ...(host && { host }) });
   const path = `v1/features/${encodeURIComponent(feature)}/check?${query}`;
   const asked = useAsked(
@@ -99,7 +99,7 @@ function Check({ feature, client: { user, host }, seats, before }) {
   return html`<p class="now">
     ${why === before ? "That is still so." : `${before ? `Now: ${why}` : `No. ${sentence(why)}`}.`}
     ${full && place > 0 && ` A program that waits would be ${ordinal(place)} in the queue.`}
-    ${full && usual > 0 && ` Others have waited ${span(usual)} of late.`}${" "}
+    ${full && usual > 0 && ` ${usually({ usual: { [feature]: usual }, waiting: queue?.waiting ?? [] }, feature)}`}${" "}
     <${Help} feature=${feature} full=${full} />
   </p>`;
 }

@@ -11,6 +11,8 @@ import { count, listed, span } from "./words.js";
 
 /** Who gives up tells nobody, and may have been the next one. */
 const EACH_MS = 2000;
+/** A wait is unusual if it is this much longer than twice the usual one. */
+const SLACK_S = 60;
 const KINDS = ["waiting", "granted", "denied", "administration"];
 
 /** The queue of a feature, or of all. */
@@ -21,11 +23,14 @@ export const useQueue = (feature) =>
     { each: EACH_MS },
   );
 
-/** How long others have waited for a feature, in a sentence. */
-export const usually = ({ usual }, name) =>
-  Object.hasOwn(usual, name)
-    ? `Others have waited ${span(usual[name])} of late.`
-    : "No wait has ended of late, so there is no estimate.";
+/** How long others have waited for a feature, in a sentence, unless the queue belies that. */
+export function usually({ usual, waiting }, name) {
+  if (!Object.hasOwn(usual, name)) return "No wait has ended of late, so there is no estimate.";
+  const slow = (one) => one.feature === name && age(one.since) > 2 * usual[name] + SLACK_S;
+  return waiting.some(slow)
+    ? `The queue is slower than the usual ${span(usual[name])}, so there is no estimate.`
+    : `Others have waited ${span(usual[name])} of late.`;
+}
 
 export function Waiting({ name }) {
   const asked = useQueue(name);
