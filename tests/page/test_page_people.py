@@ -91,6 +91,10 @@ def test_the_ninth_in_the_queue_is_told_the_place_and_can_be_reached(look, pool)
     answer = find(page, "user12").locator(".person")
     expect(answer).to_contain_text("user12 is 12th in the queue for cad")
     expect(answer).to_contain_text("Others have waited 6 min of late.")
+    queue[0]["since"] = f"{datetime.now(UTC) - timedelta(hours=1):%FT%TZ}"
+    expect(look("#/feature/cad").locator(".wanting")).to_contain_text("The queue is slower")
+    find(page, "user12")
+    expect(answer).to_contain_text("slower than the usual 6 min, so there is no estimate.")
     page.unroute("**/v1/queue*")
 
 
@@ -215,6 +219,8 @@ def test_a_line_of_trouble_leads_to_its_place(look, pool):
     press(page, "Cancel")
     press(page, "constructor")
     expect(row(page, "constructor")).to_contain_text("all seats are free")
+    add_code(pool, feature="constructor", count=2, starts=datetime.now(UTC).date() + timedelta(10))
+    expect(row(page, "constructor").locator(".notes")).not_to_contain_text("ends ")
 
 
 @pytest.mark.long
