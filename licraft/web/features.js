@@ -1,6 +1,6 @@
 // The list of features: a row each, the fullest first. A click opens one.
 
-import { adjust, view } from "./address.js";
+import { address, adjust, view } from "./address.js";
 import { Bar, Curve } from "./bar.js";
 import { deniedOfLate, times } from "./denials.js";
 import { Feature } from "./feature.js";
@@ -71,6 +71,7 @@ export function Features() {
     : "No feature is licensed yet.";
   const labels = Object.fromEntries([...FILTERS].map(([name, [label]]) => [name, label]));
   return html`<${Filters} all=${labels} typed=${typed}>
+      <a href=${address({ page: "holders", show: "silent" })}>Silent machines</a>
       <select aria-label="Order of the features" value=${sort} onChange=${(event) => adjust({ sort: event.target.value })}>
         ${[...ORDERS].map(([name, [label]]) => html`<option value=${name}>${label}</option>`)}
       </select>

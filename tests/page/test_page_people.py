@@ -140,6 +140,8 @@ def test_lists_are_filtered_and_sorted_by_the_address(look):
     assert page.url.endswith("#/holders?by=-seats")
     page.get_by_role("link", name="Silent").click()
     expect(page.get_by_text("No program is silent.")).to_be_visible()
+    look("#/").get_by_role("link", name="Silent machines").click()
+    expect(page.get_by_text("No program is silent.")).to_be_visible()
 
 
 @pytest.mark.long

@@ -1,7 +1,6 @@
 """The log that a server keeps for its page is bounded, and has no secrets."""
 
 import logging
-import secrets
 import signal
 
 import pytest
@@ -28,8 +27,8 @@ def test_the_last_lines_are_kept_and_cut(process):
 @pytest.mark.parametrize(
     ("logged", "kept"),
     [
-        (f"found '{secrets.token_urlsafe(32)}'", "found '...'"),
-        (f"secret {secrets.token_hex(32)}.", "secret ...."),
+        ("found 'kGWYPjDn2wNsTA3K7ZvPEPuy21-WwiNbT26tVT6A_LA'", "found '...'"),
+        (f"secret {'1d98' * 16}.", "secret ...."),
         ("found 'https://ann:pw@chat.example/T0/x?k=1';", "found 'https://chat.example/...';"),
         ("beta is at http://10.0.0.12:7700 now", "beta is at http://10.0.0.12:7700 now"),
         ("<b>ann</b> \udcff", "<b>ann</b> ?"),
