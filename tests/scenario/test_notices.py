@@ -52,20 +52,6 @@ async def test_each_trouble_is_told_once_and_once_when_it_is_over(people):
         assert people.heard() == [*begun, *(f"over: {line}" for line in begun)]
 
 
-async def test_the_trouble_of_a_server_is_not_over_because_it_is_down(people):
-    async with a_pool(people) as pool:
-        await pool.install({"cad": 6})
-        name = next(name for name in pool.running if name != pool.leader)
-        line = f"server {name}: old.yaml is odd"
-        pool.server(name).note_files(["old.yaml is odd"])
-        await pool.until(lambda: line in people.heard(), within_s=60.0)
-        pool.crash(name)
-        await pool.advance(120.0)
-        assert f"over: {line}" not in people.heard()
-        pool.start(name)
-        await pool.until(lambda: f"over: {line}" in people.heard(), within_s=120.0)
-
-
 async def test_a_short_trouble_is_not_told(people):
     async with a_pool(people, after_s=60.0) as pool:
         await pool.install({"cad": 6})

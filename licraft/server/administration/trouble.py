@@ -94,16 +94,15 @@ class Trouble:
             *_on("files", self._of_tokens(), me),
             *self._of_files(),
             *self._of_certificates(),
-            *self._of_others(),
+            *(
+                Concern(line, topic, name)
+                for name, told in self.told.heard()
+                for line, topic in zip(
+                    told.lines, chain(told.topics, repeat("files")), strict=False
+                )
+            ),
         ]
         return list({line.text: line for line in found}.values())
-
-    def _of_others(self) -> Iterator[Concern]:
-        """The trouble that the others have told last: it is not over because one is down."""
-        for name in self._here.state.servers:
-            told = self.told.last_of(name)
-            for line, topic in zip(told.lines, chain(told.topics, repeat("files")), strict=False):
-                yield Concern(line, topic, name)
 
     def advice(self) -> list[Concern]:
         """The advice on seats that lacked, one line for each topic."""
