@@ -37,7 +37,7 @@ _BURY_EACH_S = 0.2
 
 _STAYS = re.compile(r"(?:\w+=\S+ +)*(?:\S*/)?(?:licraft (demo|run|checkout)|make (demo))\b")
 _SAID_WHEN_READY = {"demo": "Ctrl-C ends the pool", "checkout": "holding "}
-_LOOKS = re.compile(r"licraft (?:(?:status|servers|features|authorizations|queue)\b|\w+ show\b)")
+_LOOKS = re.compile(r"licraft (?:(?:status|server list|features|holders|queue)\b|\w+ show\b)")
 _SPEAKS = re.compile(r"\b(?:ssh|scp|licraft deploy) ")
 _OWN_TEST = re.compile(r"make test\b")
 """The command that runs this very test is not run by it."""
