@@ -111,7 +111,7 @@ def borrowing(
     if not limits:
         raise click.UsageError("give --on, --off, --borrowing, --threshold, --floor or --cap")
     with pool.client() as client:
-        # The callbacks have checked the types.
+        # mypy cannot match a dict's values to keywords; the callbacks have checked each type.
         seats = client.set_borrowing(feature, server, **limits)  # type: ignore[arg-type]
     pool.print(seats, f"{seats.feature}: {_limits(seats, server)}")
 

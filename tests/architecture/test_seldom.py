@@ -34,6 +34,7 @@ def test_a_group_runs_until_it_has_passed_with_its_files(tmp_path):
     (model / "test_it.py").write_text("def test_it(): pass\n")
     assert run("--tools") == "1 passed, 1 deselected"
     assert run() == "1 passed, 1 deselected"
+    # A sample that skips itself: a group with a skipped test must not be noted as passed.
     (model / "test_it.py").write_text("import pytest\ndef test_it(): pytest.skip('no spin')\n")
     assert run("--tools") == "1 skipped, 1 deselected"
     assert run() == "1 passed, 1 skipped"

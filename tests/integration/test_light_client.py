@@ -106,7 +106,7 @@ def python39_fixture():
         found = shutil.which("python3.9", path=folder)
         if found and not subprocess.run([found, "--version"], capture_output=True).returncode:
             return found
-    return pytest.skip("no python3.9 here")
+    return pytest.skip("no python3.9 here: .ci/run installs one, licraft itself needs none")
 
 
 def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(

@@ -12,7 +12,7 @@ from licraft.pool_bodies import Topic
 from page.browser import missing
 from page.pages import FIELD, ODD, Pages, headline, press, serious_faults
 
-if reason := missing():
+if reason := missing():  # These tests need a browser; the reason says how to get one.
     pytest.skip(reason, allow_module_level=True)
 
 from playwright.sync_api import expect

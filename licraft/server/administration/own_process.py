@@ -33,7 +33,7 @@ class OwnProcess(logging.Handler):
             text = record.getMessage()
             if record.exc_info and (fault := record.exc_info[1]) is not None:
                 text += f": {type(fault).__name__}: {fault}"
-        except Exception:  # noqa: BLE001  # a handler must not raise
+        except Exception:  # noqa: BLE001  # A faulty log line must not end its caller.
             self.handleError(record)
             return
         shown = _without_secrets(text[: 2 * MOST_CHARS])[:MOST_CHARS]
