@@ -324,6 +324,7 @@ FORGETTING = {
     "hedges": 0.3,
 }
 LONG_MOVES = {**MOVES, "duration_s": 120.0, "calm_s": 1.0}
+DENSE = {"calm_s": 0.3, "duration_s": 180.0}
 # There are seats for everybody and then, once a while, for nobody.
 TIDES = {
     **MOVES,
@@ -474,8 +475,8 @@ OF_SERVERS = [
     Mutation(
         "adopts by whichever entry its issuer is down",
         {("licraft.server.log.replicated_state", "apply"): apply_changed(adopted_from_any_down)},
-        60,
-        {**LONG_MOVES, "faults": ("down twice",), "stays": (0.1, 1.0)},
+        20,
+        {**MOVES, "faults": ("down twice",), "stays": (1.0, 5.0), **DENSE, "duration_s": 240.0},
         scenario=a_late_adoption_takes_no_seat_from_a_client,
     ),
     Mutation(
@@ -508,8 +509,8 @@ OF_SERVERS = [
     Mutation(
         "takes the next move for the one that a snapshot hid",
         {(Moves, "restored"): restored_and_forgotten},
-        40,
-        {**MOVES, "faults": ("hidden move",), "calm_s": 1.0, "wanders": 0.5},
+        10,
+        {**MOVES, "faults": ("hidden move",), "wanders": 0.5, **DENSE},
         scenario=a_move_that_a_snapshot_hid_is_not_made_up_for_by_the_next,
     ),
     Mutation(
