@@ -28,8 +28,6 @@ AT_ONCE = 10
 """How many features are written before checkouts get their turn."""
 
 _STATES = ("joining", "new", "up", "down", "draining", "removing")
-_NOTICE_DAYS = 30
-"""How far ahead the server knows whether an expiring code is replaced by others."""
 _DAY_S = 86_400
 _UNIX_EPOCH_DAY = date(1970, 1, 1).toordinal()
 
@@ -214,7 +212,7 @@ class _Features:
             "licraft_pool_seats_overdrawn", "Seats that somebody has above the licensed ones"
         )
         kept, state = self._server.kept, self._server.state
-        notice = self._server.keeper.expiry.notice
+        ends = self._server.keeper.expiry
         for name in features:
             seats = state.table.features.get(name)
             if seats is None:
@@ -229,11 +227,8 @@ class _Features:
             licensed.add_metric([name], seats.entitled)
             in_service.add_metric([name], seats.deployed)
             unallocated.add_metric([name], seats.free)
-            soon = notice(name)
-            last_day = soon.day if soon else seats.expires
-            days = (last_day - state.pool_day).days if last_day else 0
-            replaced = not soon and 0 <= days <= _NOTICE_DAYS
-            if last_day and not replaced:
+            soon = ends.notice(name)
+            if last_day := soon.day if soon else ends.last_day(seats):
                 expiry.add_metric([name], (last_day.toordinal() + 1 - _UNIX_EPOCH_DAY) * _DAY_S)
         yield from (in_use, offline, booked, reserved, overdrawn)
         yield from (licensed, in_service, unallocated, expiry)

@@ -17,7 +17,7 @@ from licraft.cli.common.headline import trouble
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import print_json, printable
 from licraft.errors import LicraftError, PoolUnavailable
-from licraft.monitoring.troubles import is_more_urgent, key_of, topic_of
+from licraft.monitoring.troubles import is_more_urgent, key_of, may_last, topic_of
 from licraft.offline.folder import folder
 from licraft.wire import PoolView
 
@@ -39,14 +39,15 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
 
     It asks every server, and tells once more when a trouble is over. The exit status is 0 if
     all is well, 1 if there is trouble, also trouble that was told before, and 3 if no server
-    answers. Advice on seats that lacked begins with `*`, and is no trouble. Nothing is printed if
+    answers. Advice begins with `*`, and is no trouble. Nothing is printed if
     nothing is new. So a timer can run it and mail its output:
 
     \b
     */5 * * * *  licraft check
     licraft check --all
     """
-    found, advice, status = _trouble(pool)
+    found, seen_pool = _trouble(pool)
+    advice = seen_pool.advice if seen_pool else []
     path = seen or _usual_file(pool)
     lines = _read(path)
     before = {key_of(line): line for line in lines if not line.startswith(_ADVICE)}
@@ -56,7 +57,7 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
     news = [
         line for key, line in now.items() if key not in before or is_more_urgent(line, before[key])
     ]
-    over = [line for key, line in before.items() if key not in now]
+    over = [line for key, line in before.items() if key not in now and _is_over(line, seen_pool)]
     told = [f"! {line}" for line in (found if again else news)]
     told += [line for line in marked if again or topic_of(line) not in advised]
     if pool.as_json:
@@ -70,22 +71,28 @@ def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
             known = "nothing new; `licraft check --all` repeats what was told before"
             click.echo(known if found else "all is well")
     if news or over or advised != set(map(topic_of, marked)):
-        told_before = {key: before[key] for key, line in now.items() if line not in news}
-        _write(path, [*(now | told_before).values(), *marked])
-    return status
+        lasting = {key: line for key, line in before.items() if line not in over}
+        _write(path, [*(lasting | {key_of(line): line for line in news}).values(), *marked])
+    return UNAVAILABLE if seen_pool is None else DENIED if found else OK
 
 
-def _trouble(pool: PoolOptions) -> tuple[list[str], list[str], int]:
-    """The trouble of the pool, also servers that cannot be reached from here; advice; status."""
+def _is_over(line: str, seen: PoolView | None) -> bool:
+    """Whether a trouble that no server tells any more is known to be over."""
+    if seen is None:
+        return False
+    return not may_last(line, [server.name for server in seen.servers if server.state == "down"])
+
+
+def _trouble(pool: PoolOptions) -> tuple[list[str], PoolView | None]:
+    """The trouble of the pool, also servers that cannot be reached from here, and the pool."""
     try:
         seen, found, silent = _look(pool)
         if silent:
             time.sleep(_NOTICED_S)  # A server that has just failed is soon down for the pool, too.
             seen, found, silent = _look(pool)
     except PoolUnavailable as fault:
-        return [str(fault)], [], UNAVAILABLE
-    found = list({key_of(line): line for line in [*found, *silent]}.values())
-    return found, seen.advice, DENIED if found else OK
+        return [str(fault)], None
+    return list({key_of(line): line for line in [*found, *silent]}.values()), seen
 
 
 def _look(pool: PoolOptions) -> tuple[PoolView, list[str], list[str]]:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any, get_args
 
 import click
 
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import printable
 from licraft.cli.common.types import Duration
-from licraft.pool_bodies import MAX_TTL_S
+from licraft.pool_bodies import MAX_TTL_S, Topic
 from licraft.values import shown_duration
 from licraft.wire import PoolView
 
@@ -31,6 +32,12 @@ _SETTINGS = ("pool", "shown_as", "ttl", "contact", "contacts", "public", "public
     type=click.Choice(["nothing", "seats", "names"]),
     help="What everybody may see without a token: nothing, the seats, or also who has them.",
 )
+@click.option(
+    "--mute",
+    metavar="TOPICS",
+    help=f'Send no notices on these, by commas; "" for none: {", ".join(get_args(Topic))}.',
+)
+@click.option("--mail-to", metavar="ADDRESSES", help='Mail notices to these too; "" for none.')
 @pool_options
 def set_pool(
     pool: PoolOptions,
@@ -39,8 +46,10 @@ def set_pool(
     contact: str | None,
     feature: str | None,
     public: str | None,
+    mute: str | None,
+    mail_to: str | None,
 ) -> None:
-    """Change ttl, name, contacts or the public view (administrator).
+    """Change ttl, name, contacts, notices or the public view (administrator).
 
     Programs get a new ttl with their next heartbeat, and keep their seats. With a long one they
     outlast a reboot of all servers; but the seats of a crashed program, and new seats after a loss
@@ -56,8 +65,13 @@ def set_pool(
     """
     if feature is not None and contact is None:
         raise click.UsageError("--feature says what --contact is for: give both")
-    if (ttl, name, contact, public) == (None, None, None, None):
-        raise click.UsageError("nothing to change: give --ttl, --name, --contact or --public")
+    if all(value is None for value in (ttl, name, contact, public, mute, mail_to)):
+        raise click.UsageError(
+            "nothing to change: give --ttl, --name, --contact, --public, --mute or --mail-to"
+        )
+    muted, addresses = _listed(mute), _listed(mail_to)
+    if unknown := [topic for topic in muted or () if topic not in get_args(Topic)]:
+        raise click.UsageError(f"{unknown[0]!r} is none of {', '.join(get_args(Topic))}")
     with pool.client() as client:
         seen = client.set_pool(
             ttl=ttl,
@@ -66,9 +80,20 @@ def set_pool(
             contacts=None if feature is None else {feature: contact or ""},
             public=None if public is None else public != "nothing",
             public_names=None if public is None else public == "names",
+            muted=muted,
+            mail_to=addresses,
         )
     settings = {key: getattr(seen, key) for key in _SETTINGS}
-    pool.print(settings, "\n".join(map(printable, _lines(seen))))
+    lines = list(_lines(seen))
+    for what, given in (("muted topics", muted), ("more mail addresses", addresses)):
+        if given is not None:
+            lines.append(f"{what}: {', '.join(given) or 'none'}")
+    pool.print(settings, "\n".join(map(printable, lines)))
+
+
+def _listed(text: str | None) -> list[Any] | None:
+    """The words between commas or spaces."""
+    return None if text is None else text.replace(",", " ").split()
 
 
 def _lines(seen: PoolView) -> Iterator[str]:

@@ -42,7 +42,7 @@ from licraft.monitoring.history import History
 from licraft.monitoring.license_preview import LicensePreview
 from licraft.monitoring.queue import QueueList
 from licraft.monitoring.rules import RuleList
-from licraft.pool_bodies import PoolSettings, SavedUsage
+from licraft.pool_bodies import PoolSettings, SavedUsage, Topic
 from licraft.wire import (
     MAX_LICENSE_BYTES,
     AllocationsRequest,
@@ -276,10 +276,12 @@ class AsyncPoolCalls(ABC):
         contacts: Mapping[str, str] | None = None,
         public: bool | None = None,
         public_names: bool | None = None,
+        muted: list[Topic] | None = None,
+        mail_to: list[str] | None = None,
     ) -> PoolView:
         """Change settings of the pool, as `licraft pool set` does. Safe to repeat."""
         named = None if contacts is None else dict(contacts)
-        request = PoolSettings(ttl, shown_as, contact, named, public, public_names)
+        request = PoolSettings(ttl, shown_as, contact, named, public, public_names, muted, mail_to)
         return await self._change("PUT", "/v1/pool", PoolView, request)
 
     async def administrators(self) -> list[AdministratorView]:

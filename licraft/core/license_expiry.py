@@ -31,7 +31,7 @@ def plans(
     `state_version` is that of the pool's state.
     """
     found = {}
-    for feature, codes in _by_feature(license).items():
+    for feature, codes in by_feature(license).items():
         days = {code.starts for code in codes if code.starts}
         days |= {code.expires + _DAY for code in codes if code.expires and code.expires < date.max}
         part, steps = replace(license, codes=codes), [(today, -1)]
@@ -60,6 +60,22 @@ class Expiring:
     days: int
     seats: int
     notice: int
+
+
+def last_day(
+    license: LicenseFile,
+    pool: str,
+    today: date,
+    pool_key: str | None = None,
+    state_version: int = KNOWN,
+) -> date | None:
+    """The last day with all the seats of today, by a license of one feature; None for no end."""
+    (plan,) = plans(license, pool, today, pool_key, state_version).values()
+    end = next((day for day, count in plan if count < plan[0][1]), None)
+    if end is not None:
+        return end - _DAY
+    ends = [code.expires for code in license.codes]
+    return None if None in ends else max(filter(None, ends))  # It lies beyond the plan.
 
 
 def licensed_until(
@@ -154,7 +170,8 @@ def last_start(
     return max(starts, default=None)
 
 
-def _by_feature(license: LicenseFile) -> dict[str, tuple[LicenseCode, ...]]:
+def by_feature(license: LicenseFile) -> dict[str, tuple[LicenseCode, ...]]:
+    """The codes of each feature."""
     groups: dict[str, list[LicenseCode]] = {}
     for code in license.codes:
         groups.setdefault(code.feature, []).append(code)

@@ -289,6 +289,13 @@ class ReturnBooked(Command):
 
 
 @dataclass(frozen=True, slots=True)
+class Redistribute(Command):
+    """Apply distributions anew: a server that had stopped or was drained grants again."""
+
+    SINCE: ClassVar[int] = 3
+
+
+@dataclass(frozen=True, slots=True)
 class NoteTrouble(Command):
     """Note of which trouble people are told: see `core.notices`.
 

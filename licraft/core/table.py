@@ -270,6 +270,11 @@ class FeatureSeats:
         for server in self.allocations if self.changing else ():
             self._set_above_target(server, self.allocations[server])
 
+    @property
+    def short(self) -> bool:
+        """Whether a server has fewer seats than its target."""
+        return any(self._kept(name) < count for name, count in (self.target or {}).items())
+
     def settle(self, servers: Iterable[str], available: Sequence[str]) -> bool:
         """Move seats that no client holds to where they should be; returns whether any moved.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 _WHEN = re.compile(r"\b(?:in ([0-9]+) days|tomorrow|today)\b")
 _DOWN = re.compile(r"\A(server \S+ is down):.*")
@@ -29,6 +30,11 @@ def topic_of(advice: str) -> str:
 def is_more_urgent(line: str, told: str) -> bool:
     """Whether a trouble that people know by the line `told` has come so near that they forget."""
     return _nearness(line) < _nearness(told)
+
+
+def may_last(line: str, down: Iterable[str]) -> bool:
+    """Whether a trouble names one of the servers that are down: these tell nothing of theirs."""
+    return any(re.search(rf"(?<![\w.-]){re.escape(name)}(?![\w-]|\.\w)", line) for name in down)
 
 
 def _nearness(line: str) -> float:

@@ -2,7 +2,7 @@
 
 Its unused seats go to the free pool, its clients to the other servers, which take over the
 checkouts, and its leadership to a server that stays. It goes on renewing checkouts: no client loses
-a seat by that.
+a seat by that. When it grants again, the distributions are applied anew.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import logging
 from collections.abc import Callable, Iterator, Sequence
 
 from licraft.core.outcomes import Code
+from licraft.core.site_commands import Redistribute
 from licraft.errors import NotExecuted
 from licraft.server.clients.answers import Answers
 from licraft.server.leader import Leader
@@ -50,11 +51,15 @@ class Draining:
         self._answers = answers
         self._leader = leader
         self._transfer_due_s = float("-inf")
+        self._was_away = True
 
     def tick(self) -> None:
         """While this server is drained, give away unused seats and leadership."""
+        if self._was_away and self._lease.may_grant():
+            self._come_back()
         if self._lease.stopping or not self._lease.draining:
             return
+        self._was_away = True
         self._grants.turn_away(Code.DRAINING)
         self._return_unused()
         now = self._here.now()
@@ -101,6 +106,14 @@ class Draining:
             if not returning and not moving:
                 return
             await asyncio.sleep(tick_s)
+
+    def _come_back(self) -> None:
+        """Have the seats go where the distributions say; in an upgrade, after the last server."""
+        state = self._grants.state
+        if state.version >= Redistribute.SINCE:
+            self._was_away = False
+            if any(seats.short for seats in state.table.features.values()):
+                self._here.proposer.attempt(Redistribute())
 
     async def _transfer_leadership(self) -> None:
         for name in self._successors():

@@ -484,7 +484,7 @@ def test_exec_does_not_run_what_has_no_seat(pool):
 
 
 @pytest.mark.parametrize(
-    ("days", "when"), [(0, "today"), (1, "tomorrow"), (7, "in 7 days"), (8, None), (None, None)]
+    ("days", "when"), [(0, "today"), (1, "tomorrow"), (14, "in 14 days"), (15, None), (None, None)]
 )
 def test_people_are_told_when_their_license_ends(pool, days, when):
     alpha = pool.members[0]

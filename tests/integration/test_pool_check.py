@@ -1,5 +1,7 @@
 """A real pool and its trouble: each is told once, and once when it is over."""
 
+from pathlib import Path
+
 from support.processes import wait_for
 
 pytest_plugins = ["support.pool_fixtures"]
@@ -15,6 +17,8 @@ def test_each_trouble_is_told_once_and_when_it_is_over(make_pool, tmp_path):
         return done.returncode, done.stdout
 
     wait_for(lambda: check() == (0, ""), 20, "a pool without trouble")
+    pool.licraft("server", "drain", "gamma")
+    assert "! server gamma is being drained" in check()[1]
     pool.stop("gamma")
     status, told = wait_for(lambda: (found := check())[1] and found, 20, "gamma is missed")
     assert status == 1
@@ -22,9 +26,13 @@ def test_each_trouble_is_told_once_and_when_it_is_over(make_pool, tmp_path):
     wait_for(lambda: check() == (1, ""), 30, "it is known")
     reason = "! server gamma is down: its machine answers, and no server listens there"
     wait_for(lambda: reason in check("--all")[1], 30, "the reason is known")
+    assert "is being drained" in Path(seen).read_text()
     pool.start("gamma")
     assert "over: server gamma is down" in wait_for(lambda: check()[1], 30, "gamma is back")
+    pool.licraft("server", "undrain", "gamma")
     wait_for(lambda: check() == (0, ""), 30, "all is well again")
+    pool.licraft("server", "drain", "beta")
+    assert "! server beta is being drained" in check()[1]
     pool.stop(*pool.names)
     status, told = check()
     assert (status, told.count("\n")) == (3, 1)
@@ -67,6 +75,11 @@ def test_a_program_goes_on_with_another_ttl_and_the_pool_is_shown_by_another_nam
     shown = pool.licraft("status").stdout
     assert "pool Acme Robotics " in shown
     assert "configured with ttl" not in shown
+    done = pool.licraft("pool", "set", "--mute", "full, clocks", "--mail-to", "ann@example.com")
+    assert "muted topics: full, clocks\n" in done.stdout
+    told = pool.ask("alpha", "GET", "/v1/notices")
+    assert (set(told["muted"]), told["mail_to"]) == ({"full", "clocks"}, ["ann@example.com"])
+    assert "'fool' is none of" in pool.licraft("pool", "set", "--mute", "fool").stderr
     refused = pool.licraft("pool", "set", "--ttl", "0.3s")
     assert refused.returncode != 0
     assert "at least 4 times the lease" in refused.stderr

@@ -13,7 +13,7 @@ from licraft.errors import NotExecuted
 from licraft.server.leader import HANDBACK_S
 from licraft.testing import InProcessPool, late
 from licraft.testing.shared_log import ScriptedEngine
-from licraft.wire import CheckoutRequest, Problem, ServerAnswer
+from licraft.wire import CheckoutRequest, DistributionRequest, Problem, ServerAnswer
 
 LEASE_S, TTL_S, DRIFT = 3.0, 60.0, 0.01
 HEARTBEAT_S = TTL_S / 3
@@ -420,3 +420,51 @@ async def test_checkouts_of_a_draining_server_are_claimed_not_adopted():
         assert isinstance(await answer, ServerAnswer)
         assert (await beat(pool, "beta", token)).status == "adopted"
         assert committed(pool, Adopt, before) == 0
+
+
+def shares(pool):
+    return [pool.server("beta").feature("cad").servers[name].allocated for name in pool.names]
+
+
+async def distributed(pool):
+    await pool.install({"cad": 40})
+    await pool.server("alpha").distribute("cad", DistributionRequest("alpha:20^beta:15^gamma:5"))
+    await pool.until(lambda: shares(pool) == [20, 15, 5])
+
+
+async def test_the_distribution_is_as_before_when_all_servers_have_restarted():
+    async with a_pool() as pool:
+        await distributed(pool)
+        for name in ("gamma", "beta", "alpha"):
+            await pool.stop(name)
+            pool.start(name)
+            await pool.until(pool.serving)
+        await pool.until(lambda: shares(pool) == [20, 15, 5], within_s=5.0)
+
+
+async def test_a_server_gets_its_share_after_a_drain_as_seats_come_free():
+    async with a_pool() as pool:
+        await distributed(pool)
+        await drained(pool, "alpha")
+        _, held = await pool.checkout("beta", CheckoutRequest("cad", 30, wait=5.0))
+        await drain(pool, "alpha", on=False)
+        await pool.advance(2.0)
+        assert shares(pool)[1] == in_use(pool, "beta") == 30
+        await pool.checkin("beta", held.token)
+        await pool.until(lambda: shares(pool) == [20, 15, 5], within_s=5.0)
+
+
+async def test_no_seats_go_to_a_server_that_is_down_or_recovers():
+    async with a_pool() as pool:
+        await distributed(pool)
+        _, held = await pool.checkout("beta", CheckoutRequest("cad", 40, wait=5.0))
+        await pool.checkin("beta", held.token)
+        pool.crash("gamma")
+        await pool.until(lambda: state_of(pool, "gamma") == "down")
+        await drained(pool, "alpha")
+        await drain(pool, "alpha", on=False)
+        await pool.advance(2.0)
+        pool.start("gamma", reboot=True)
+        await pool.advance(10.0)
+        assert (pool.server("gamma").status(), shares(pool)) == ("recovering", [0, 40, 0])
+        await pool.until(lambda: shares(pool) == [20, 15, 5], within_s=TTL_S)

@@ -10,6 +10,7 @@ from datetime import date
 from pathlib import Path
 
 import pytest
+from support.processes import free_ports
 
 from licraft.machine.notifying import Mail, Program, Webhook
 from licraft.server.events import usage_files
@@ -24,15 +25,9 @@ DAY_S = 86_400
 ODD = "epsilon"
 ASKED = "the server that is asked"
 CAUSES = {}
-UNTOLD = (
-    "no leader: seats cannot move between servers until one is elected",
-    "hears no majority of the pool",
-    "is refused by the others",
-    "was removed from the pool and can be stopped",
-    "does not answer here",
-    "people are not told of trouble",
-)
-"""No leader knows of these, or it cannot tell them: `licraft check` does."""
+NOT_TOLD = "people are not told of trouble"
+UNTOLD = "does not answer here"
+"""Only `licraft check` on that machine knows of it."""
 
 
 def causes(message, topic, about="", **settings):
@@ -109,11 +104,6 @@ async def smaller(pool, _):
     await pool.install({"cad": 2})
 
 
-@causes("this pool goes on from its state of", "seats", licensed=False)
-async def restored(pool, _):
-    await pool.server(ODD).restore(await pool.server(ODD).saved())
-
-
 @causes("was given another license file than the pool's number", "licenses")
 async def other_file(pool, _):
     pool.given_license(ODD).write_text(pool.license_text({"cad": 5}, sequence=1))
@@ -166,26 +156,64 @@ async def altered_audit(pool, _):
     pool.start(ODD)
 
 
-def test_each_trouble_of_the_page_has_a_cause_here():
-    section = PAGE.read_text().split("marks with ``!``\n")[1].split("\nAdvice, marked")[0]
-    entries = [line for line in section.splitlines() if line.startswith("``")]
-    assert len(entries) > len(UNTOLD)
-    for entry in entries:
-        assert any(f"``{message}``" in entry for message in (*CAUSES, *UNTOLD))
+async def no_majority(pool, _):
+    for name in ("alpha", "beta", "gamma"):
+        pool.crash(name)
 
 
-@pytest.mark.parametrize("message", CAUSES)
-async def test_people_are_told_once_though_the_leader_dies(
-    message, box, hook, tmp_path, monkeypatch
-):
-    cause, settings, place = CAUSES[message]
-    settings, program, told = dict(settings), tmp_path / "tell", tmp_path / "told"
+async def refused(pool, patch):
+    engine = pool.engine(ODD)
+    status = replace(engine.status(), turned_away="it is no server", connected=frozenset())
+    patch.setattr(engine, "status", lambda: status)
+
+
+async def removed(pool, _):
+    await pool.server("alpha").remove_server(ODD)
+
+
+CUT_OFF = {
+    "hears no majority of the pool": no_majority,
+    "is refused by the others": refused,
+    "was removed from the pool and can be stopped": removed,
+}
+"""No leader can tell these."""
+
+
+@pytest.fixture
+def people(box, hook, tmp_path):
+    """Three channels, and the lines with a message that each has got."""
+    program, told = tmp_path / "tell", tmp_path / "told"
     program.write_text(f"#!/bin/sh\ncat >> {told}\n")
     program.chmod(0o755)
     told.touch()
     mail = Mail(("ann@example.com",), "licraft@example.com", "127.0.0.1", box.port, "none")
-    channels = mail, Webhook(hook.url), Program(program)
-    about = re.compile(".*".join(map(re.escape, message.split("..."))))
+
+    def got(message):
+        mails = [mail.get_content().splitlines()[0] for _, mail in box.mails]
+        posts = [json.loads(body) for _, body in hook.got]
+        posted = [("over: " * (p["type"] == "trouble.over")) + p["data"]["text"] for p in posts]
+        every = mails, posted, told.read_text().splitlines()
+        return [[line for line in lines if is_about(message, line)] for lines in every]
+
+    return (mail, Webhook(hook.url), Program(program)), got
+
+
+def is_about(message, line):
+    return re.search(".*".join(map(re.escape, message.split("..."))), line)
+
+
+def test_each_trouble_of_the_page_has_a_cause_here():
+    section = PAGE.read_text().split("marks with ``!``\n")[1].split("\nAdvice, marked")[0]
+    entries = [line for line in section.splitlines() if line.startswith("``")]
+    assert len(entries) > len(CUT_OFF)
+    for entry in entries:
+        assert any(f"``{message}``" in entry for message in (*CAUSES, *CUT_OFF, NOT_TOLD, UNTOLD))
+
+
+@pytest.mark.parametrize("message", CAUSES)
+async def test_people_are_told_once_though_the_leader_dies(message, people, monkeypatch):
+    cause, settings, place = CAUSES[message]
+    settings, (channels, got) = dict(settings), people
     licensed = settings.pop("licensed", True)
     slow = {"ttl_s": 300.0, "tick_s": 0.2, "notify_after_s": 15.0}
     async with InProcessPool(5, channels=channels, **slow, **settings) as pool:
@@ -195,7 +223,7 @@ async def test_people_are_told_once_though_the_leader_dies(
         await cause(pool, monkeypatch)
         await pool.advance(12.0)
         pool.crash("alpha")
-        await pool.until(lambda: bool(about.search(told.read_text())), message)
+        await pool.until(lambda: all(got(message)), message)
         pool.start("alpha")
         await pool.until(lambda: pool.server("alpha").pool().leader == "alpha")
         await pool.advance(25.0)
@@ -203,13 +231,30 @@ async def test_people_are_told_once_though_the_leader_dies(
         for name in {"alpha", ODD} & set(pool.running):
             seen = pool.server(name).pool()
             assert [line.text for line in seen.concerns] == seen.trouble
-            places = {(c.topic, c.about) for c in seen.concerns if about.search(c.text)}
+            places = {(c.topic, c.about) for c in seen.concerns if is_about(message, c.text)}
             assert (place[0], name if place[1] == ASKED else place[1]) in places
-    mails = [mail.get_content().splitlines()[0] for _, mail in box.mails]
-    posts = [json.loads(body) for _, body in hook.got]
-    posted = [("over: " * (p["type"] == "trouble.over")) + p["data"]["text"] for p in posts]
-    for lines in (mails, posted, told.read_text().splitlines()):
-        found = [line for line in lines if about.search(line) and "alpha" not in line]
+    for lines in got(message):
+        found = [line for line in lines if "alpha" not in line]
         assert found
         assert len(set(found)) == len(found)
         assert not any(line.startswith("over: ") for line in found)
+
+
+@pytest.mark.parametrize("message", CUT_OFF)
+async def test_people_are_told_once_where_no_leader_can(message, people, monkeypatch):
+    channels, got = people
+    async with InProcessPool(5, channels=channels, tick_s=0.2, notify_after_s=15.0) as pool:
+        await pool.install({"cad": 9})
+        await CUT_OFF[message](pool, monkeypatch)
+        await pool.until(lambda: all(got(message)), message, within_s=180.0)
+        await pool.advance(60.0)
+    assert [len(lines) for lines in got(message)] == [1, 1, 1]
+
+
+async def test_people_are_told_once_of_a_channel_that_fails(people):
+    channels, got = people
+    dead = Webhook(f"http://127.0.0.1:{free_ports(1)[0]}/")
+    async with InProcessPool(3, channels=(*channels, dead), notify_after_s=15.0) as pool:
+        await pool.until(lambda: all(got(NOT_TOLD)), NOT_TOLD, within_s=300.0)
+        await pool.advance(130.0)
+    assert [len(lines) for lines in got(NOT_TOLD)] == [1, 1, 1]

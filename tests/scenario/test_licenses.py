@@ -416,6 +416,29 @@ async def test_there_is_no_warning_if_another_code_takes_over_at_once():
 
 
 @pytest.mark.parametrize(
+    ("following", "days"),
+    [
+        ([(6, 41, 400)], 400),
+        ([(6, 41, None)], None),
+        ([(6, 42, 400)], 40),
+        ([(5, 41, 400)], 40),
+        ([(9, 41, 100), (6, 101, 200)], 200),
+        ([(6, day, day) for day in range(41, 101)], 100),
+    ],
+    ids=["renewed", "for ever", "a gap", "fewer seats", "twice", "day by day"],
+)
+async def test_the_last_day_of_a_feature_counts_its_renewals(following, days):
+    async with a_pool() as pool:
+        await pool.install({"cad": 6}, expires=TODAY + 40 * DAY)
+        assert pool.server("alpha").feature("cad").expires_in_days == 40
+        for count, first, last in following:
+            span = {"starts": TODAY + first * DAY, "expires": last and TODAY + last * DAY}
+            await added(pool, "alpha", make_code(pool.key, feature="cad", count=count, **span))
+        view = pool.server("alpha").feature("cad")
+        assert (view.expires_in_days, view.expires) == (days, days and str(TODAY + days * DAY))
+
+
+@pytest.mark.parametrize(
     ("days", "more", "told"),
     [
         (0, None, ("2026-11-21", 0)),

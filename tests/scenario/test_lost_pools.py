@@ -146,7 +146,8 @@ async def test_a_machine_gives_seats_back_that_it_has_taken_before_or_after_the_
         leader = pool.server(pool.leader)
         await leader.restore(state)
         await pool.install({"cad": 9})
-        assert any("goes on from its state of" in line for line in leader.pool().trouble)
+        assert any("goes on from its state of" in line for line in leader.pool().advice)
+        assert leader.pool().trouble == []
         renewal = OfflineRenewal(opened(before.ticket)[0].key, MACHINE)
         assert (await leader.renew_offline("before", renewal)).id == "before"
         for seat in (before, after):

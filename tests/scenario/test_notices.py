@@ -191,3 +191,74 @@ async def test_mail_goes_to_further_people_and_other_channels_stay(people, monke
         await pool.server("gamma").notices.test()
         assert sent == [("it@example.com", "night@example.com")] * 2
         assert pool.server("gamma").notices.listed().mail_to == more
+
+
+async def test_the_trouble_of_a_server_is_not_over_because_that_is_down(people):
+    async with a_pool(people) as pool:
+        await pool.install({"cad": 6})
+        pool.server("gamma").note_files(["old.yaml is odd"])
+        await pool.until(lambda: bool(people.heard()), within_s=60.0)
+        pool.crash("gamma")
+        await pool.advance(120.0)
+        over = "over: server gamma: old.yaml is odd"
+        assert over not in people.heard()
+        pool.start("gamma")
+        await pool.until(lambda: over in people.heard(), within_s=60.0)
+
+
+def of_majority(people):
+    return [message for message in people.got if "hears no majority" in message.text]
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+async def test_the_last_server_tells_of_a_lost_majority_and_of_its_return(people, restarted):
+    async with a_pool(people) as pool:
+        await pool.install({"cad": 6})
+        for name in ("alpha", "beta", *["gamma"] * restarted):
+            pool.crash(name)
+        if restarted:
+            pool.start("gamma")
+        await pool.advance(120.0)
+        line = "server gamma grants no seats: it hears no majority of the pool"
+        assert people.heard() == [f"{line}, and misses alpha, beta"]
+        pool.start("beta")
+        await pool.advance(120.0)
+        begun, over = of_majority(people)
+        assert (over.id, over.headline) == (f"{begun.id}.over", f"over: {begun.text}")
+        pool.crash("beta")
+        await pool.advance(120.0)
+        assert len({message.id for message in of_majority(people)}) == 3
+
+
+async def test_the_next_server_of_a_minority_repeats_its_notice_with_the_same_id(people):
+    async with InProcessPool(5, channels=[people], notify_after_s=10.0) as pool:
+        await pool.install({"cad": 6})
+        for lost in (("alpha", "beta", "gamma"), ("delta",)):
+            for name in lost:
+                pool.crash(name)
+            await pool.advance(60.0)
+        first, second = people.got
+        assert (first.server, second.server, first.id) == ("delta", "epsilon", second.id)
+
+
+async def test_a_server_whose_network_was_gone_tells_afterwards(people):
+    async with a_pool(people) as pool:
+        await pool.install({"cad": 6})
+        people.away = True
+        pool.log.isolate("gamma")
+        await pool.advance(120.0)
+        pool.log.heal()
+        await pool.advance(120.0)
+        people.away = False
+        await pool.advance(300.0)
+        assert [message.state for message in of_majority(people)] == ["begun", "over"]
+        assert pool.server("gamma").pool().trouble == []
+
+
+async def test_an_election_is_not_told_however_soon_people_want_it(people):
+    async with a_pool(people, after_s=0.0) as pool:
+        await pool.install({"cad": 6})
+        pool.crash(pool.leader)
+        await pool.advance(60.0)
+        assert people.heard()
+        assert of_majority(people) == []

@@ -63,6 +63,7 @@ from licraft.core.site_commands import (
     NoteRights,
     NoteTrouble,
     PlanBooking,
+    Redistribute,
     RemoveAdministrator,
     RestorePool,
     ReturnBooked,
@@ -201,6 +202,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     SignalServer: st.builds(SignalServer, texts, texts),
     AddAdministrator: st.builds(AddAdministrator, texts, texts, texts),
     RemoveAdministrator: st.builds(RemoveAdministrator, texts),
+    Redistribute: st.just(Redistribute()),
     ForgetTtl: st.builds(ForgetTtl, integers),
     NoteTrouble: st.builds(
         NoteTrouble,

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 LOOK_S = 1.0
 """The longest time between two looks at whether the seats are still held."""
-TELL_DAYS = 7
+TELL_DAYS = 14
 """People are told when their license ends within so many days."""
 
 _ENDING = [

@@ -11,9 +11,10 @@ from dataclasses import fields, replace
 from licraft.core.commands import AddAllocations, BorrowingLimits, SetBorrowing, SetDistribution
 from licraft.core.distribution import MAX_SEATS
 from licraft.core.events import AllocationsChanged, Event
-from licraft.core.outcomes import DONE, Code, Outcome, refused
+from licraft.core.outcomes import DONE, NO_EFFECT, Code, Outcome, refused
 from licraft.core.rules import borrows
 from licraft.core.rules.registry import applies
+from licraft.core.site_commands import Redistribute
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 
@@ -36,6 +37,18 @@ def set_distribution(state: PoolState, command: SetDistribution, events: list[Ev
     seats.set_target(target or None)
     seats.own_target = state.version >= 2
     return _changed(state, seats, events)
+
+
+@applies(Redistribute)
+def redistribute(state: PoolState, command: Redistribute, events: list[Event]) -> Outcome:
+    """Apply the distributions of which a server is short, unless one could not grant its share."""
+    if not all(state.servers[name].may_grant for name in state.voters):
+        return NO_EFFECT
+    for seats in state.table.features.values():
+        if seats.short:
+            seats.set_target(seats.target)
+            _changed(state, seats, events)
+    return DONE
 
 
 @applies(AddAllocations)

@@ -2,7 +2,7 @@
 
 The leader does, by an event and by the channels in its configuration. The replicated state knows
 the notices. So a new leader goes on where the last one was; only a message that had just been sent
-may come a second time, with the same id.
+may come a second time, with the same id. `cut_off` has the trouble that no leader can tell.
 
 Advice is told at most once a week for each topic, and its end is not. Nothing new is told on a
 topic that administrators have muted.
@@ -12,22 +12,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import replace
+from contextlib import suppress
 from hashlib import sha256
 
 from licraft.clock import iso
 from licraft.core.notices import Notice
 from licraft.core.outcomes import Code
 from licraft.core.site_commands import NoteTrouble
+from licraft.core.state import ServerStatus
 from licraft.errors import ProposalError
-from licraft.machine.notifying import Channel, Mail, Message, described, told, trial
+from licraft.machine.notifying import Channel, Message, described, trial
 from licraft.monitoring.events import EventKind
 from licraft.monitoring.notices import ChannelView, NoticeList, NoticeView
-from licraft.monitoring.troubles import is_more_urgent, key_of, topic_of
-from licraft.pool_bodies import MAIL_ADDRESS, Concern
+from licraft.monitoring.troubles import is_more_urgent, key_of, may_last, topic_of
+from licraft.pool_bodies import Concern
 from licraft.replication.engine import EngineStatus
+from licraft.server.administration.cut_off import CutOff
+from licraft.server.administration.outbox import Outbox
 from licraft.server.events.stream import Events
 from licraft.server.log.here import Here
 from licraft.wire import Problem
@@ -48,9 +50,11 @@ Lines = Callable[[], Sequence[Concern]]
 
 
 class Notices:
-    """Tells the trouble of the pool while this server leads."""
+    """Tells the trouble of the pool while this server leads, and its own while it is cut off."""
 
-    def __init__(self, here: Here, events: Events, trouble: Lines, advice: Lines) -> None:
+    def __init__(
+        self, here: Here, events: Events, trouble: Lines, advice: Lines, cut_off: Callable[[], str]
+    ) -> None:
         self._here = here
         self._events = events
         self._trouble = trouble
@@ -59,9 +63,9 @@ class Notices:
         self._changed_s: dict[tuple[str, bool], float] = {}
         """Since when a trouble is there, or has gone; not yet noted."""
         self._telling: asyncio.Task[None] | None = None
-        self._sent: set[tuple[str, Channel]] = set()
-        """The messages that a channel has taken while another one has not."""
-        self.faults: dict[Channel, str] = {}
+        self._cut_off = CutOff(here, cut_off)
+        self._outbox = Outbox(here)
+        self.faults = self._outbox.faults
         """Why channels take no messages."""
         self._test_due_s = float("-inf")
 
@@ -80,7 +84,7 @@ class Notices:
         self._test_due_s = here.now() + _TEST_S
         message = trial(here.config.pool, here.name, iso(here.clock.wall()))
         channels = here.config.channels
-        faults = await asyncio.gather(*(self._send(channel, message) for channel in channels))
+        faults = await asyncio.gather(*(self._outbox.send(each, message) for each in channels))
         return self._listed(dict(zip(channels, faults, strict=True)))
 
     def _listed(self, faults: Mapping[Channel, str]) -> NoticeList:
@@ -100,12 +104,18 @@ class Notices:
     def tick(self, status: EngineStatus) -> None:
         """Look for news, and begin to tell them."""
         now_s = self._here.now()
-        if not status.leads or self._telling or now_s < self._due_s:
+        if self._telling or now_s < self._due_s:
             return
         self._due_s = now_s + _LOOK_S
-        if self._here.state.version >= NoteTrouble.SINCE:
-            self._telling = asyncio.get_running_loop().create_task(self._tell())
+        if self._here.config.channels:
+            self._cut_off.look(status)
+        leads = status.leads and self._here.state.version >= NoteTrouble.SINCE
+        if leads or self._cut_off.due:
+            self._telling = asyncio.get_running_loop().create_task(self._tell(leads=leads))
             self._telling.add_done_callback(self._done)
+        else:
+            self.faults.clear()  # It would never find out that they are over.
+            self._changed_s = {}
 
     def close(self) -> None:
         """Stop telling."""
@@ -117,25 +127,32 @@ class Notices:
         if not task.cancelled() and (fault := task.exception()) is not None:
             log.error("people could not be told of the pool's trouble", exc_info=fault)
 
-    async def _tell(self) -> None:
-        """Note new and past trouble, and send all notices that are due."""
-        try:
-            lines = {key_of(line.text): line for line in self._trouble()}
-            lines |= {_ADVICE + topic_of(line.text): line for line in self._advice()}
-            muted = {key for key, line in lines.items() if line.topic in self._here.state.muted}
-            await self._note_news({key: line.text for key, line in lines.items()}, muted)
-            due = [(key, notice) for key, notice in self._here.state.notices.items() if notice.due]
-            for key, notice in due:
-                was_over = notice.over
-                # Without a channel it stays due, for a leader that has one.
-                if not was_over and (key in muted or not self._here.config.channels):
-                    continue
-                if (was_over and key.startswith(_ADVICE)) or await self._send_all(key, notice):
-                    await self._note(told=((key, was_over),))
-        except ProposalError:
-            pass  # The next look, here or at another leader, finds the same.
+    async def _tell(self, *, leads: bool) -> None:
+        """Send all messages that are due."""
+        for message in list(self._cut_off.due):
+            if await self._outbox.send_all(message):
+                self._cut_off.due.remove(message)
+        if leads:
+            with suppress(ProposalError):  # The next look, here or elsewhere, finds the same.
+                await self._tell_of_pool()
         if self.faults:
             self._due_s = self._here.now() + _RETRY_S
+
+    async def _tell_of_pool(self) -> None:
+        """Note new and past trouble, and send its notices."""
+        lines = {key_of(line.text): line for line in self._trouble()}
+        lines |= {_ADVICE + topic_of(line.text): line for line in self._advice()}
+        muted = {key for key, line in lines.items() if line.topic in self._here.state.muted}
+        await self._note_news({key: line.text for key, line in lines.items()}, muted)
+        due = [(key, notice) for key, notice in self._here.state.notices.items() if notice.due]
+        for key, notice in due:
+            was_over = notice.over
+            # Without a channel it stays due, for a leader that has one.
+            if not was_over and (key in muted or not self._here.config.channels):
+                continue
+            silent = was_over and key.startswith(_ADVICE)
+            if silent or await self._outbox.send_all(self._message(key, notice)):
+                await self._note(told=((key, was_over),))
 
     async def _note_news(self, present: Mapping[str, str], muted: set[str]) -> None:
         """Commit the trouble that has begun or is over, and tell it as events."""
@@ -162,9 +179,11 @@ class Notices:
             if key.startswith(_ADVICE) and self._here.state.time_s < notice.since_s + _ADVISED_S
         }
         new = [key for key, line in lines.items() if _is_new(line, notices.get(key))]
+        down = [s.name for s in self._here.state.servers.values() if s.status is ServerStatus.DOWN]
+        gone = [key for key, note in notices.items() if key not in lines and not note.over]
         changed = [
             *((key, True) for key in new if key not in muted),
-            *((key, False) for key, note in notices.items() if key not in lines and not note.over),
+            *((key, False) for key in gone if not may_last(notices[key].text, down)),
         ]
         now_s = self._here.now()
         self._changed_s = {change: self._changed_s.get(change, now_s) for change in changed}
@@ -182,32 +201,6 @@ class Notices:
         told: tuple[tuple[str, bool], ...] = (),
     ) -> None:
         await self._here.proposer.submit(NoteTrouble(self._here.name, begun, over, told))
-
-    async def _send_all(self, key: str, notice: Notice) -> bool:
-        """Send a notice by all channels that have not taken it; returns whether all have."""
-        message = self._message(key, notice)
-        for channel in self._here.config.channels:
-            if (message.id, channel) in self._sent:
-                continue
-            fault = await self._send(channel, message)
-            if not fault:
-                self._sent.add((message.id, channel))
-                self.faults.pop(channel, None)
-            elif self.faults.get(channel) != fault:
-                self.faults[channel] = fault
-                log.error("people are not told of the pool's trouble: %s", fault)
-        missing = [c for c in self._here.config.channels if (message.id, c) not in self._sent]
-        if not missing:
-            self._sent = {each for each in self._sent if each[0] != message.id}
-        return not missing
-
-    async def _send(self, channel: Channel, message: Message) -> str:
-        """Send by one channel, a mail also to the pool's `mail_to`; returns why that failed."""
-        if isinstance(channel, Mail):
-            # Those of a restored pool come from a file.
-            more = [to for to in self._here.state.mail_to if re.match(MAIL_ADDRESS, to)]
-            channel = replace(channel, to=tuple(dict.fromkeys((*channel.to, *more))))
-        return await asyncio.to_thread(told, channel, message)
 
     def _message(self, key: str, notice: Notice) -> Message:
         state = self._here.state

@@ -60,7 +60,7 @@ class Trouble:
         self._usage_log = usage_log
         self.told = ToldTrouble(here, self.own)
         self._advice = advice
-        self.notices = Notices(here, events, self.lines, self.advice)
+        self.notices = Notices(here, events, self.lines, self.advice, self._of_being_cut_off)
         self._certificates: dict[str, float] = {}
         self._files: list[str] = []
         self._tokens: list[str] = []
@@ -105,8 +105,16 @@ class Trouble:
         return list({line.text: line for line in found}.values())
 
     def advice(self) -> list[Concern]:
-        """The advice on seats that lacked, one line for each topic."""
-        return [concern_of(line) for line in self._advice()]
+        """The advice on seats that lacked, one line for each topic, and on a restored pool."""
+        found = [concern_of(line) for line in self._advice()]
+        saved_s, restored_s = self._here.state.restored
+        if restored_s and self._here.state.time_s < restored_s + _RESTORED_NOTICE_S:
+            line = (
+                f"this pool goes on from its state of {iso(saved_s)}: repeat later changes; seats"
+                " that were taken offline later may be used beyond the license until their end"
+            )
+            found.append(Concern(line, "seats"))
+        return found
 
     def own(self) -> OwnTrouble:
         """The trouble of this server that the others cannot see."""
@@ -147,6 +155,18 @@ class Trouble:
                 return f"is refused by the others: {self._here.status().turned_away}"
             case _:
                 return "is starting: it looks for the other servers"
+
+    def _of_being_cut_off(self) -> str:
+        """Why this server is no part of a working pool; empty if it is."""
+        me, state = self._here.name, self._lease.state_name()
+        if state in ("refused", "removed"):
+            return f"server {me} {self.own_state()}"
+        if state not in ("starting", "no_quorum"):
+            return ""
+        known = self._here.state.voters or [member.name for member in self._here.config.members]
+        missed = [name for name in known if name not in {me, *self._here.status().connected}]
+        line = f"server {me} grants no seats: it hears no majority of the pool"
+        return f"{line}, and misses {some(missed)}" if missed else line
 
     def _of_servers(self) -> Iterator[Concern]:
         me = self._here.name
@@ -261,13 +281,6 @@ class Trouble:
         if over:
             first = next(seats.feature for seats in features if seats.over or seats.retiring)
             yield Concern(f"{some(over)}: falling as seats come back", "seats", first)
-        saved_s, restored_s = self._here.state.restored
-        if restored_s and self._here.state.time_s < restored_s + _RESTORED_NOTICE_S:
-            yield Concern(
-                f"this pool goes on from its state of {iso(saved_s)}: repeat later changes; seats"
-                " that were taken offline later may be used beyond the license until their end",
-                "seats",
-            )
         for kept in self._here.state.kept.values():
             if (count := kept.written_off) > 0:
                 seats_of = f"{count} {'seat' if count == 1 else 'seats'} of {kept.feature}"

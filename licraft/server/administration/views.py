@@ -197,7 +197,7 @@ class Views:
             name: _allocation(seats, server, in_use.get(name, {}).get(seats.feature, 0))
             for name, server in state.servers.items()
         }
-        limits = seats.limits_at("")
+        limits, last_day = seats.limits_at(""), self._keeper.expiry.last_day(seats)
         used = sum(view.in_use for view in servers.values())
         return FeatureView(
             feature=seats.feature,
@@ -210,7 +210,7 @@ class Views:
             waiting=len(queue.requests) if queue else 0,
             denied=queue.denied if queue else 0,
             starts=_day(seats.starts),
-            expires=_day(seats.expires),
+            expires=_day(last_day),
             status=seats.status,
             borrowing=BorrowingView(
                 enabled=seats.borrows(""),
@@ -229,7 +229,7 @@ class Views:
                 for view in servers.values()
             ),
             index=state.index,
-            expires_in_days=(seats.expires - state.pool_day).days if seats.expires else None,
+            expires_in_days=(last_day - state.pool_day).days if last_day else None,
             warning=self._warning(seats),
             retired=seats.retired,
             booked=self._kept.booked(seats.feature),

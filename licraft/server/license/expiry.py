@@ -10,15 +10,17 @@ from __future__ import annotations
 import inspect
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import replace
 from datetime import UTC, date, datetime, time, timedelta
 from itertools import groupby
 
 import msgspec
 
-from licraft.core.license import CodeStatus
-from licraft.core.license_expiry import Expiring, expired, expiring
+from licraft.core.license import CodeStatus, LicenseCode
+from licraft.core.license_expiry import Expiring, by_feature, expired, expiring, last_day
 from licraft.core.outcomes import Code
 from licraft.core.state import PoolState
+from licraft.core.table import FeatureSeats
 from licraft.server.log.here import Here
 from licraft.server.seats.tokens import TokenMint
 from licraft.wire import HeartbeatAnswer, HeartbeatRequest, HeartbeatResult, Problem
@@ -41,6 +43,9 @@ class Expiry:
         self._soon: dict[str, Expiring] = {}
         self._gone: dict[str, date] = {}
         self._told: set[tuple[str, date, int]] = set()
+        self._renewed: dict[str, tuple[LicenseCode, ...]] = {}
+        """The codes of the features that have one which starts later."""
+        self._last_days: dict[str, date | None] = {}
 
     @property
     def state(self) -> PoolState:
@@ -53,6 +58,10 @@ class Expiry:
         which = (state.license, state.pool, state.pool_day, state.pool_key)
         self._soon = expiring(*which, state.version)
         self._gone = expired(*which)
+        today, codes = state.pool_day, state.license.codes
+        later = {code.feature for code in codes if code.starts and code.starts > today}
+        renewed = tuple(code for code in codes if code.feature in later)
+        self._renewed, self._last_days = by_feature(replace(state.license, codes=renewed)), {}
         soon = {(e.feature, e.day, e.notice): e for e in self._soon.values()}
         gone = {(feature, day, _EXPIRED): feature for feature, day in self._gone.items()}
         told, self._told = self._told, soon.keys() | gone.keys()
@@ -64,6 +73,18 @@ class Expiry:
     def notice(self, feature: str) -> Expiring | None:
         """The seats of a feature that expire within 30 days, if there are any."""
         return self._soon.get(feature)
+
+    def last_day(self, seats: FeatureSeats) -> date | None:
+        """The last day on which a feature has its seats, by the codes that follow, too."""
+        feature, state = seats.feature, self.state
+        if feature not in self._renewed or not seats.expires or not seats.entitled:
+            return seats.expires
+        # Only when somebody asks: for 5,000 features at once the server would stand still.
+        if feature not in self._last_days:
+            own = replace(state.license, codes=self._renewed[feature])
+            which = (state.pool, state.pool_day, state.pool_key, state.version)
+            self._last_days[feature] = last_day(own, *which)
+        return self._last_days[feature]
 
     def trouble(self) -> list[str]:
         """Past and coming expiries, in lines for administrators, one for each day."""

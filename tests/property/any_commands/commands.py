@@ -330,6 +330,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of("erika", s.new), "reads", s.new
     ),
     site.RemoveAdministrator: lambda s: site.RemoveAdministrator(s.one_of("erika", s.new)),
+    site.Redistribute: lambda s: site.Redistribute(),
     site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
     site.NoteTrouble: lambda s: site.NoteTrouble(
         s.server.name,
@@ -453,7 +454,7 @@ def spoilt(random: Random, value: Any) -> Any:
                 (*value[:place], spoilt(random, part), *value[place + 1 :]),
             )
         )
-    if is_dataclass(value):
+    if is_dataclass(value) and fields(value):
         changed = random.choice([field.name for field in fields(value)])
         return replace(value, **{changed: spoilt(random, getattr(value, changed))})
     return value
