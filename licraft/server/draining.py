@@ -112,7 +112,8 @@ class Draining:
         state = self._grants.state
         if state.version >= Redistribute.SINCE:
             self._was_away = False
-            if any(seats.short for seats in state.table.features.values()):
+            features = state.table.features.values()
+            if len(state.voters) > 1 and any(seats.short for seats in features):
                 self._here.proposer.attempt(Redistribute())
 
     async def _transfer_leadership(self) -> None:

@@ -236,6 +236,7 @@ def test_bookings_follow_the_jobs_that_run(calm, slurm):
     assert (done.returncode, done.stdout, done.stderr) == (0, "", "")
     assert booked(calm) == {"fluid.4711": ({"cad": 3, "sim": 1}, "ann")}
     assert lasts_s(calm, "fluid.4711") == pytest.approx(3 * 86_400, abs=120)
+    slurm.tell(jobs=running.format("2-23:59:30", "cad:3,sim@licraft:1", "PENDING"))  # Time passes.
     assert slurm.follow().stdout == ""
     slurm.tell(jobs=running.format("0:10", "cad:3,sim:1", "COMPLETED"))
     assert slurm.follow("--apply").returncode == 0
