@@ -6,25 +6,33 @@ BIN := .venv/bin
 INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 ARGS ?=
 # They are for one command, and not for what that runs: tests run `make demo`.
-unexport ARGS
+unexport ARGS QUICK
 MAKEOVERRIDES =
-# Tests that take real time leave the processor to those that compute.
-WORKERS ?= -n 3
+# The tests start many processes, each of which would have to compile licraft.
+unexport PYTHONDONTWRITEBYTECODE
+# Three run tests that take real time, which leave the processor to the others: they compute.
+WORKERS ?= -n 5
+QUICK ?= --quick
 
-.PHONY: demo test test-compiled test-long test-tools check docs bench simulate simulate-engine model chaos wheels clean
+.PHONY: demo test test-all test-compiled test-long test-tools check docs bench simulate simulate-engine model chaos wheels clean
 
 demo: .venv/run.stamp
 	@exec $(BIN)/licraft demo $(ARGS)
 
-# All that a change needs. LONG_S=300 adds what can be begun of the long tests in 300 seconds.
+# The quick tests, and the slow ones of the parts that you have changed; test-all has all slow ones.
+# LONG_S=300 adds what can be begun of the long tests in 300 seconds.
 # ONCE=FILE leaves out what passed before with the same FILE, here or in `make test-compiled`.
 options = $(WORKERS) $(if $(LONG_S),--long=$(LONG_S)) $(if $(ONCE),--once=$(abspath $(ONCE)))
 
 test: .venv/dev.stamp
-	@$(BIN)/python -m pytest $(options) $(ARGS)
+	@$(BIN)/python -m pytest $(options) $(QUICK) $(ARGS)
+
+test-all: QUICK =
+test-all: test
 
 # The same with the modules compiled that setup.py names, as in a wheel: what takes no real time.
 COMPILED_TESTS ?= tests/scenario tests/property tests/unit/api tests/unit/core tests/unit/server
+test-compiled: WORKERS = -n 3
 test-compiled: build/compiled.stamp
 	@cd build/compiled && $(CURDIR)/$(BIN)/python -m pytest $(options) $(COMPILED_TESTS) $(ARGS)
 

@@ -2,7 +2,6 @@
 
 import inspect
 import os
-import re
 import signal
 import time
 import zlib
@@ -11,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import uvloop
-from support import profiles, seldom
+from support import nearby, profiles, seldom, workers
 
 from licraft.core import record
 from licraft.testing import run_virtual
@@ -30,22 +29,6 @@ BEGUN_S = time.monotonic()
 DAYS = 4
 """Long tests that are run in turn begin at another quarter of them each day."""
 
-# What takes real time, and not the processor's: each kind is run by one worker, in a row.
-REAL_TIME = {
-    "tests/integration/test_pool_[a-c]": "pools a to c",
-    "tests/integration/test_pool_[d-l]": "pools d to l",
-    "tests/integration/test_pool_[m-z]": "pools m to z",
-    "tests/integration/test_engine": "engines",
-    "tests/integration/test_c_": "C",
-    "tests/integration/": "clients",
-    "tests/released/test_(formats|http_api)": "clients",
-    "tests/chaos/test_real_pools": "engines",
-    "tests/conformance/": "languages",
-    "tests/page/": "page",
-    "tests/contract/": "contract",
-    "tests/docs/": "docs",
-    "tests/unit/cli/test_cli_demo": "docs",
-}
 NICE = 10
 
 
@@ -63,6 +46,11 @@ def pytest_addoption(parser):
         type=Path,
         metavar="FILE",
         help="leave out the tests that FILE names, and add those that pass",
+    )
+    parser.addoption(
+        "--quick",
+        action="store_true",
+        help="leave out the slow tests of parts that are unchanged: tests/support/nearby.py",
     )
     parser.addoption(
         "--tools",
@@ -109,6 +97,11 @@ def pytest_collection_modifyitems(config, items):
     known = frozenset(passed)
     left_out = {item for item in items if repr(item.nodeid) in known}
     asked_for = config.getoption("tools") or config.args_source is config.ArgsSource.ARGS
+    by_name = asked_for or config.option.keyword
+    if config.getoption("quick") and not by_name:
+        changed = nearby.changed(config.rootpath)
+        if changed is not None:
+            left_out |= {item for item in items if nearby.is_far(item.nodeid, changed)}
     unchanged = set() if asked_for else seldom.unchanged(config.rootpath)
     for item in items:
         group = seldom.group_of(item.nodeid)
@@ -132,12 +125,8 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
-    """Begin with what takes real time; workers that have none of it compute."""
-    from xdist.scheduler import LoadScopeScheduling
-
-    scheduler = LoadScopeScheduling(config, log)
-    scheduler._split_scope = lambda test: _kind(test) or test
-    return scheduler
+    """Run tests of real time beside those that compute."""
+    return workers.scheduler(config, log)
 
 
 def pytest_runtest_setup(item):
@@ -148,7 +137,7 @@ def pytest_runtest_setup(item):
     limit_s = item.config.getoption("long")
     if limit_s and item.get_closest_marker("long") and time.monotonic() > BEGUN_S + limit_s:
         pytest.skip("long, and no time is left today: make test-long")
-    computes = not _kind(item.nodeid)
+    computes = not workers.REAL_TIME.match(item.nodeid)
     if "PYTEST_XDIST_WORKER" in os.environ and computes and os.nice(0) < NICE:
         os.nice(NICE - os.nice(0))
 
@@ -162,7 +151,3 @@ def pytest_pyfunc_call(pyfuncitem):
     run = uvloop.run if pyfuncitem.get_closest_marker("real_time") else run_virtual
     run(pyfuncitem.obj(**arguments))
     return True
-
-
-def _kind(test: str) -> str:
-    return next((kind for begin, kind in REAL_TIME.items() if re.match(begin, test)), "")

@@ -98,3 +98,7 @@ class Noting:
         if exitstatus == pytest.ExitCode.OK:
             noted = {name: of for name, of in self._digests.items() if self._passed.get(name)}
             (self._root / "tests/passed.json").write_text(json.dumps(noted, indent=2) + "\n")
+
+
+if __name__ == "__main__":
+    print(*sorted(unchanged(Path.cwd())), sep="\n")
