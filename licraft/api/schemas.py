@@ -288,6 +288,9 @@ _OWN = {
     "RuleList.number": "The number of the policy; 0 if none is installed",
     "RuleList.total": "How many rules concern the feature",
     "QueueList.waiting": "The first 1,000 of those who wait",
+    "QueueList.pace": "With `feature`: the queue got a seat each so many seconds of late; null if"
+    " too few were served, or it stands still",
+    "QueueList.held": "With `feature`: for how many seconds its last 50 checkouts were held",
     "Credentials.tokens": "The access tokens that the server accepts",
     "Credentials.certificates": "The fingerprint of each file, by its key in the configuration",
     "Credentials.faults": "The files that the last reload could not use, a sentence each",

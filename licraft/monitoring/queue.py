@@ -28,10 +28,12 @@ class QueueList(Struct):
 
     `usual` says how many seconds people have waited of late, by feature: half of them waited for
     less. A feature that nobody waited for is left out. The requests at a `silent` server are
-    missing.
+    missing. `pace` and `held` are only told for one feature.
     """
 
     waiting: list[QueuedView]
     total: int
     usual: dict[str, float]
     silent: list[str]
+    pace: float | None = None
+    held: list[float] = []

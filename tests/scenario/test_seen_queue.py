@@ -99,6 +99,40 @@ async def test_it_is_told_how_long_people_have_waited_of_late(pool):
         assert 13 < usual < 16  # `boss` waited for 2 s, `ann` for 15 s, `bob` for 24 s.
 
 
+async def served_each_ten_seconds(pool: InProcessPool) -> None:
+    """Three of the four who wait are served."""
+    _, taken = await crowded(pool)
+    for server, token in taken:
+        assert (await pool.server("beta").queue("cad")).pace is None
+        await pool.advance(10.0)
+        await pool.checkin(server, token)
+    await pool.advance(1.0)
+
+
+async def test_the_pace_of_a_queue_is_told_until_it_stands_still(pool):
+    async with pool:
+        await served_each_ten_seconds(pool)
+        found = await pool.server("beta").queue("cad")
+        assert found.pace == pytest.approx(11, abs=1)
+        assert found.held == pytest.approx([15, 25, 35], abs=2)  # With the making of the queue.
+        assert (await pool.server("beta").queue("sim")).held == []
+        await pool.advance(120.0)
+        later = await pool.server("beta").queue("cad")
+        assert (later.total, later.pace, later.held) == (1, None, found.held)
+
+
+async def test_a_restart_forgets_neither_the_waits_nor_the_checkouts(pool):
+    async with pool:
+        await served_each_ten_seconds(pool)
+        before = await pool.server("beta").queue("cad")
+        await pool.stop("beta")
+        pool.start("beta")
+        await pool.advance(5.0)
+        after = await pool.server("beta").queue("cad")
+        assert before.usual
+        assert (after.usual, after.pace, after.held) == (before.usual, before.pace, before.held)
+
+
 async def test_the_event_of_who_begins_to_wait_has_the_place(pool):
     async with pool:
         await crowded(pool)

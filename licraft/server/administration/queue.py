@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections import defaultdict, deque
-from statistics import median
 
 import msgspec
 
@@ -20,7 +18,8 @@ from licraft.monitoring.client_names import name_of, shown
 from licraft.monitoring.events import EventKind
 from licraft.monitoring.queue import QueuedView, QueueList
 from licraft.server.administration.changes import Changes
-from licraft.server.events.stream import Events, Told
+from licraft.server.events.stream import Events
+from licraft.server.events.turnover import Turnover
 from licraft.server.log.here import Here
 from licraft.server.seats.feature_queue import FeatureQueue, QueuedRequest
 from licraft.server.seats.grants import Grants
@@ -37,9 +36,6 @@ _SINCE = 2
 """The version of the log that a release knows if it answers."""
 _NAMES_SINCE = 3
 """From this version on the log names a client as lists do, and not by the id that it has sent."""
-_REMEMBERED = 20
-_WAITED_S = 1.0
-"""Seats that had to be borrowed first come sooner: nobody calls that waiting."""
 _AT_ONCE = 500
 
 
@@ -70,8 +66,7 @@ class PoolQueue:
         self._asked_s = float("-inf")
         self._asking: asyncio.Task[tuple[list[Queued], list[str]]] | None = None
         self._announcing: set[asyncio.Task[None]] = set()
-        self._waits: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=_REMEMBERED))
-        events.listeners.append(self._listen)
+        self._turnover = Turnover(events)
 
     async def show(self, feature: str = "", id: str = "") -> QueueList:
         """List the waiting requests in their order: all, or only of one feature or client.
@@ -80,17 +75,21 @@ class PoolQueue:
         """
         line, silent = await self._line()
         found, total, place, last = [], 0, 0, ""
+        since_s = now_s = self._here.clock.wall()
         for number, one in enumerate(line, 1):
             place, last = (place + 1 if one.feature == last else 1), one.feature
+            if feature == one.feature:
+                since_s = min(since_s, one.began_s)
             if feature in ("", one.feature) and (not id or id in (one.who, name_of(one.who))):
                 total += 1
                 if total <= MOST:
                     found.append(_view(one, place))
             if not number % _AT_ONCE:
                 await asyncio.sleep(0)  # Checkouts have their turn.
-        features = [feature] if feature else list(self._waits)
+        features = [feature] if feature else self._turnover.waited_for
         usual = {name: seconds for name in features if (seconds := self.usual_s(name))}
-        return QueueList(found, total, usual, silent)
+        pace_s = self._turnover.pace_s(feature, since_s, now_s)
+        return QueueList(found, total, usual, silent, pace_s, self._turnover.held_s(feature))
 
     async def place(self, feature: str, turn: int) -> int:
         """The place in the queue of a feature that belongs to a turn."""
@@ -100,7 +99,7 @@ class PoolQueue:
 
     def usual_s(self, feature: str) -> float | None:
         """For how long people have waited for a feature of late; None if nobody has."""
-        return round(median(waits), 1) if (waits := self._waits.get(feature)) else None
+        return self._turnover.usual_s(feature)
 
     async def serve_first(self, id: str) -> Problem | None:
         """Have a client that waits served before all others; None when that is done."""
@@ -183,12 +182,6 @@ class PoolQueue:
             return _decode(await self._here.engine.ask(server, QUESTION, _ANSWER_S))
         except (PeerUnreachable, msgspec.MsgspecError):
             return None
-
-    def _listen(self, told: Told) -> None:
-        """Remember for how long somebody has waited."""
-        event = told.event
-        if event.kind is EventKind.GRANTED and event.seconds >= _WAITED_S:
-            self._waits[event.feature].append(event.seconds)
 
 
 def _waiting(queue: FeatureQueue) -> list[QueuedRequest]:
