@@ -1,12 +1,14 @@
 // A table that is sorted by any column. Of a long one only the rows in view are drawn.
 
-import { html, useMemo, useState } from "./library.js";
+import { html, useEffect, useMemo, useRef, useState } from "./library.js";
 
 const ALL_DRAWN = 200;
 /** The height of a row in a long table, as in style.css. */
 const ROW_PX = 40;
-/** The drawn rows change in steps of so many, and one step more lies above and below. */
-const STEP = 8;
+/** The drawn rows change in steps of so many: the work of a greater step does not fit into a frame. */
+const STEP = 6;
+/** So many rows are drawn above and below those in view. */
+const MARGIN = 8;
 
 const collator = new Intl.Collator("en", { numeric: true });
 const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b));
@@ -18,17 +20,26 @@ const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b
  */
 export function Table({ label, columns, rows, sort, onSort, whole = false }) {
   const [step, setStep] = useState(0);
+  const [height, setHeight] = useState(innerHeight);
+  const list = useRef(null);
   const sorted = useMemo(() => {
     const value = columns.find((column) => name(column) === sort.replace(/^-/, ""))?.value;
     const way = sort.startsWith("-") ? -1 : 1;
     return value ? rows.toSorted((a, b) => way * compare(value(a), value(b))) : rows;
   }, [rows, sort]);
   const long = !whole && rows.length > ALL_DRAWN;
-  const drawn = long ? Math.ceil(innerHeight / ROW_PX) + 3 * STEP : rows.length;
-  const first = Math.max(0, Math.min((step - 1) * STEP, rows.length - drawn));
+  useEffect(() => {
+    if (!long) return;
+    const resized = new ResizeObserver(([{ contentRect }]) => setHeight(contentRect.height));
+    resized.observe(list.current);
+    return () => resized.disconnect();
+  }, [long]);
+  const drawn = long ? Math.ceil(height / ROW_PX) + STEP + 2 * MARGIN : rows.length;
+  const first = Math.max(0, Math.min(step * STEP - MARGIN, rows.length - drawn));
   const after = Math.max(0, rows.length - first - drawn);
   return html`<div
     class=${long ? "scrolled long" : "scrolled"}
+    ref=${list}
     tabindex="0"
     role="region"
     aria-label=${label}

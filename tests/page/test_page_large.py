@@ -28,6 +28,15 @@ SCROLL = """async (list, frames) => {
   }
 }"""
 
+EMPTY = "<div style='height: 400px; overflow: auto'><div style='height: 400000px'></div></div>"
+
+
+def frames_per_s(scrolled):
+    """Scroll a list by three rows in each frame."""
+    begun = time.monotonic()
+    scrolled.evaluate(SCROLL, FRAMES)
+    return FRAMES / (time.monotonic() - begun)
+
 
 def stopwatch(page):
     """Tells the processor seconds of a page's own thread, whatever else the machine does."""
@@ -98,7 +107,10 @@ def test_long_names_are_whole_and_all_features_can_be_shown(look):
     expect(page.get_by_role("article")).to_have_count(FULL)
 
 
-def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look):
+def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look, browser):
+    with browser.new_page() as empty:
+        empty.set_content(EMPTY)
+        most = frames_per_s(empty.locator("div").first)
     page = look()
     page.get_by_role("searchbox", name=FIELD).fill("node")
     found = page.get_by_role("region", name="What was found")
@@ -107,13 +119,14 @@ def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look)
     expect(found).to_contain_text("10,000 checkouts with 10,000 seats")
     press(page, "User")
     table = page.get_by_role("region", name="Who was found")
-    worked_s, begun = stopwatch(page), time.monotonic()
-    table.evaluate(SCROLL, FRAMES)
-    frame_ms, took_s = 1000 * worked_s() / FRAMES, time.monotonic() - begun
-    print(f"{frame_ms:.1f} ms of work for a frame; {FRAMES / took_s:.0f} frames a second")
+    table.scroll_into_view_if_needed()
+    worked_s = stopwatch(page)
+    frames = frames_per_s(table)
+    frame_ms = 1000 * worked_s() / FRAMES
+    print(f"{frame_ms:.1f} ms of work for a frame; {frames:.1f} frames a second; empty: {most:.1f}")
     assert frame_ms < 1000 / 60
-    assert table.get_by_role("row").count() < 100
+    assert table.get_by_role("row").count() < 36
+    assert table.evaluate("list => list.scrollHeight") == pytest.approx(40 * HOLDERS, abs=50)
     table.evaluate("list => list.scrollTop = list.scrollHeight")
     expect(table.get_by_role("row").last).to_contain_text(f"user{FULL + HOLDERS - 1}")
-    table.scroll_into_view_if_needed()
     expect(table.get_by_role("row").last).to_be_in_viewport()
