@@ -27,6 +27,17 @@ export function go(next, { typing = false } = {}) {
 /** Change some parameters of the view, and keep the others. */
 export const adjust = (some, how) => go({ ...view.value, ...some }, how);
 
+/** The feature that was open before the search began. */
+let before = { feature: "" };
+
+/** Search for a text. When it is cleared, the feature that was open is open again. */
+export function search(find) {
+  const typing = Boolean(view.peek().find);
+  if (!typing) before = { feature: view.peek().feature };
+  go(find ? { find } : before, { typing });
+  if (!find) view.value = { ...view.peek(), ...before };
+}
+
 function read(hash) {
   const [path, query] = hash.split(/\?(.*)/s);
   const parts = path.split("/");

@@ -2,6 +2,7 @@
 
 import { address, view } from "./address.js";
 import { mayAudit, mayChange } from "./api.js";
+import { told } from "./audit.js";
 import { askToDrain } from "./changes.js";
 import { isHeard } from "./headline.js";
 import { html } from "./library.js";
@@ -9,7 +10,7 @@ import { askForLicense } from "./license.js";
 import { features, granting, pool } from "./state.js";
 import { crowded, events, live, sparing } from "./stream.js";
 import { lingers, Who } from "./who.js";
-import { count, dated, figure, moment } from "./words.js";
+import { count, dated, figure, moment, quoted } from "./words.js";
 
 const SHOWN = 15;
 const BORROWS = 8;
@@ -128,7 +129,7 @@ const DID = {
 function Told({ event }) {
   const did = DID[event.kind];
   if (event.kind === "missed") return `${event.count} events are missing here`;
-  if (!did || !event.feature) return html`<bdi>${dated(event.text || event.kind)}</bdi>`;
+  if (!did || !event.feature) return html`<bdi>${quoted(dated(told(event.text || event.kind)))}</bdi>`;
   const what = `${did} ${count(event.count, "seat")} of`;
   return html`<${Who} client=${event.client} /> ${what} <b>${event.feature}</b>`;
 }

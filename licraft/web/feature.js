@@ -16,7 +16,7 @@ import { Rules } from "./policy.js";
 import { Shares } from "./shares.js";
 import { pool, unused } from "./state.js";
 import { Waiting } from "./waiting.js";
-import { count, lastDay } from "./words.js";
+import { count, day, lastDay } from "./words.js";
 
 const HOUR_MS = 3_600_000;
 
@@ -74,7 +74,7 @@ function Held({ seats }) {
 }
 
 const Fault = ({ status }) =>
-  status !== "valid" && html`, <span class="bad">${status.replaceAll("_", " ")}</span>`;
+  !["valid", "not_started"].includes(status) && html`, <span class="bad">${status.replaceAll("_", " ")}</span>`;
 
 /** The license codes that the seats come from. */
 function License({ name }) {
@@ -90,7 +90,8 @@ function License({ name }) {
     <ul class="codes">
       ${codes.map(
         (code) => html`<li key=${code.id}>
-          ${count(code.count, "seat")} ${code.expires ? `until ${lastDay(code.expires)}` : "without end"}
+          ${count(code.count, "seat")} ${code.status === "not_started" && `from ${day(code.starts)} `}
+          ${code.expires ? `until ${lastDay(code.expires)}` : "without end"}
           <${Fault} status=${code.status} />
           <small class="soft">from ${code.vendor}, ${code.id}</small>
         </li>`,

@@ -3,10 +3,11 @@
 import { address, adjust, view } from "./address.js";
 import { Bar, Curve } from "./bar.js";
 import { deniedOfLate, times } from "./denials.js";
+import { endsSoon } from "./ends.js";
 import { Feature } from "./feature.js";
 import { Filters } from "./filters.js";
 import { batch, html, signal } from "./library.js";
-import { endsSoon, FILTERS, order, ORDERS, passing, reading } from "./order.js";
+import { FILTERS, order, ORDERS, passing, reading } from "./order.js";
 import { sought } from "./search.js";
 import { feature, featuresRead, granting, offline, unused, wanted } from "./state.js";
 import { count, figure, lastDay } from "./words.js";
@@ -150,7 +151,7 @@ function Notes({ seats }) {
   const days = seats.expires_in_days;
   return html`<ul class="notes">
     ${more > 0 && html`<li class="wait">${more} waited for</li>`}
-    ${denied > 0 && html`<li class="bad">${denied} denied</li>`}
+    ${denied > 0 && html`<li class="bad" title="Requests of the last hour: each new try counts">${denied} denied</li>`}
     ${seats.status !== "valid" && html`<li class="bad">${seats.status.replaceAll("_", " ")}</li>`}
     ${
       endsSoon(seats) &&

@@ -54,14 +54,13 @@ export function Found({ search, field }) {
     field !== "host" && read && !exact.length && !other && !holders.found.truncated && people.length <= ANSWERED;
   return html`<section class="box found" aria-label="What was found">
     <div aria-live="polite">
-      ${stranger && html`<${Stranger} key=${search} name=${search} queue=${queue.found} />`}
+      ${stranger && html`<${Stranger} key=${search} name=${search} />`}
       ${field === "host" && read && !people.length && html`<p>No machine called “<bdi>${search}</bdi>” has seats, waits, or was denied of late.</p>`}
       ${answered.map(
         (one) => html`<${Person}
           key=${one.field + one.name}
           ...${one}
           known=${known}
-          queue=${queue.found}
           atLeast=${holders.found?.truncated}
         />`,
       )}

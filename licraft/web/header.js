@@ -1,6 +1,6 @@
 // The head of every view: the pool's name, the views, the one field, and whether the picture is true.
 
-import { address, go, view } from "./address.js";
+import { address, search, view } from "./address.js";
 import {
   base,
   mayAudit,
@@ -16,7 +16,7 @@ import {
 import { home, reachable } from "./elsewhere.js";
 import { html } from "./library.js";
 import { askForToken } from "./signin.js";
-import { asOf, pool, silentSince } from "./state.js";
+import { asOf, online, pool, silentSince } from "./state.js";
 import { crowded, live } from "./stream.js";
 import { moment } from "./words.js";
 
@@ -52,7 +52,7 @@ export function Header() {
           aria-label="Who are you, or what do you look for?"
           maxlength="100"
           value=${find}
-          onInput=${(event) => go({ find: event.target.value }, { typing: Boolean(find) })}
+          onInput=${(event) => search(event.target.value)}
         />`
     }
     <${Live} />
@@ -83,7 +83,7 @@ function Warning() {
     said = "The pool is no longer shown without a token.";
   } else if (silentSince.value) {
     const since = moment(silentSince.value, { seconds: true });
-    said = html`${server} is silent since ${since}${!navigator.onLine && ": this machine has no network"}. The
+    said = html`${online.value ? `${server} is silent` : "This machine has no network, and has heard nothing"} since ${since}. The
       page goes on by itself when a server answers.${" "}
       ${other && html`<a href=${`${other.url}/${address(view.value)}`}>${other.name} answers: sign in there.</a>`}`;
   } else if (base.value && home.value !== server) {

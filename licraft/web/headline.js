@@ -6,6 +6,7 @@ import {
   features,
   featuresRead,
   granting,
+  online,
   pool,
   silentSince,
   unused,
@@ -39,6 +40,7 @@ export function headline() {
   if (asOf.value || role.value === "") {
     const rest = `This picture is of ${moment(asOf.value || undefined, { seconds: true })}.`;
     if (role.value === "") return { bad: "The pool asks for a new token.", rest };
+    if (!online.value) return { bad: "This machine has no network.", rest };
     return { bad: silentSince.value ? `${server} is silent.` : "The seats cannot be read.", rest };
   }
   if (!granting.value) {

@@ -47,7 +47,7 @@ export function useHolders(feature, search, { all = false, field = "" } = {}) {
 }
 
 /** For how many seconds a program was not heard, by its server's clock, if that is unusually long. */
-function silence(one, asOf) {
+export function silence(one, asOf) {
   const silent = (Date.parse(asOf[one.server]) - Date.parse(one.last_heartbeat)) / 1000;
   return silent > SILENT * pool.peek().ttl ? silent : 0;
 }
@@ -59,6 +59,8 @@ export function Holders({ asked, label, none, feature = "", onlySilent = false }
     () => found?.authorizations.filter((one) => !onlySilent || silence(one, found.as_of)),
     [found, onlySilent],
   );
+  // With the same columns the table keeps its rows when other parts of the page change.
+  const all = useMemo(() => columns(found?.as_of, !feature), [found, feature, seesNames(), mayChange()]);
   const unread = html`<${Unread} asked=${asked} what="the holders" />`;
   if (!found) return unread;
   const old = html`${unread}<${Old} asOf=${found.as_of} />`;
@@ -66,7 +68,7 @@ export function Holders({ asked, label, none, feature = "", onlySilent = false }
   const total = `${count(rows.length, "checkout")} with ${count(seatsOf(rows), "seat")}`;
   return html`<${Table}
       label=${label}
-      columns=${columns(found.as_of, !feature)}
+      columns=${all}
       rows=${rows}
       sort=${view.value.by || "since"}
       onSort=${(by) => adjust({ ...(feature && { feature }), by: by === "since" ? "" : by }, { typing: true })}
@@ -149,7 +151,8 @@ function Why({ id, silent }) {
 /** Which servers did not tell themselves what they have granted: their part may be old. */
 function Old({ asOf }) {
   const latest = Math.max(...Object.values(asOf).map((time) => Date.parse(time) || 0));
-  const old = Object.entries(asOf).filter(([, time]) => !(latest - Date.parse(time) < OLD_MS));
+  const down = (name) => pool.value.servers.some((one) => one.name === name && one.state === "down");
+  const old = Object.entries(asOf).filter(([name, time]) => down(name) || !(latest - Date.parse(time) < OLD_MS));
   return old.map(
     ([server, time]) => html`<p key=${server} class="wait small">
       ${server} is silent: ${time ? `this is as of ${moment(time)} there` : "nothing is known of it"}.

@@ -3,17 +3,27 @@
 import { address, adjust, view } from "./address.js";
 import { mayChange } from "./api.js";
 import { Unread, useAsked } from "./asked.js";
+import { change, outcome, person, state } from "./audit.js";
 import { html, useMemo } from "./library.js";
 import { pool } from "./state.js";
 import { Table } from "./table.js";
 import { count, figure, moment } from "./words.js";
 
-const text = (title, field, kind) => ({
+/** A column that has a field in words, and as it is recorded under the pointer. */
+const text = (title, field, kind, words = String) => ({
   title,
   kind,
-  value: (record) => record[field],
-  cell: (record) => html`<bdi title=${record[field]}>${record[field]}</bdi>`,
+  value: (record) => words(record[field]),
+  cell: (record) => html`<bdi title=${record[field]}>${words(record[field])}</bdi>`,
 });
+
+const WHAT = text("What", "what", "wraps what", change);
+
+/** The parts of the state that a record has changed, as they were and are. */
+function Difference({ record }) {
+  const parts = [["Now", record.after], ["Before", record.before]].filter(([, said]) => state(said));
+  return parts.map(([when, said]) => html` <small class="soft">${when}: <bdi>${state(said)}</bdi>.</small>`);
+}
 
 const COLUMNS = [
   {
@@ -22,14 +32,10 @@ const COLUMNS = [
     value: (record) => record.number,
     cell: (record) => moment(record.time),
   },
-  text("Who", "who", "wraps"),
+  text("Who", "who", "wraps", person),
   text("From", "where", "wide"),
-  {
-    ...text("What", "what", "wraps what"),
-    cell: ({ what, before }) =>
-      html`<bdi title=${what}>${what}</bdi>${before && html` <small class="soft">(before: <bdi>${before}</bdi>)</small>`}`,
-  },
-  text("Outcome", "outcome", "wraps"),
+  { ...WHAT, cell: (record) => html`${WHAT.cell(record)}<${Difference} record=${record} />` },
+  text("Outcome", "outcome", "wraps", outcome),
 ];
 
 export function Log() {

@@ -6,7 +6,7 @@ import { askToSetClock } from "./changes.js";
 import { html } from "./library.js";
 import { askForLicense } from "./license.js";
 import { pool } from "./state.js";
-import { dated } from "./words.js";
+import { dated, quoted } from "./words.js";
 
 const link = (text, to) => html`<a href=${address(to)}>${text}</a>`;
 const server = ({ about }) => link(`Open ${about}`, { page: "servers", of: about });
@@ -68,7 +68,7 @@ export const Concerns = ({ all, leads = () => true }) =>
   html`<ul class="trouble">
     ${all.map(
       (line) => html`<li class=${line.kind} key=${line.text}>
-        ${dated(line.text)} ${leads(line) && TOPICS.get(line.topic)?.[1](line)}
+        ${quoted(dated(line.text))} ${leads(line) && TOPICS.get(line.topic)?.[1](line)}
       </li>`,
     )}
   </ul>`;

@@ -2,19 +2,12 @@
 
 import { view } from "./address.js";
 import { deniedToday, times } from "./denials.js";
+import { endsSoon } from "./ends.js";
 import { computed, effect, signal } from "./library.js";
 import { sought } from "./search.js";
 import { features, offline, unused, used, wanted } from "./state.js";
 
 const SETTLED_MS = 10_000;
-const SOON_DAYS = 60;
-/** The pool warns of an end within so many days, unless another code follows it. */
-const WARNED_DAYS = 30;
-
-export function endsSoon({ status, expires_in_days: days, warning }) {
-  if (status !== "valid" || days === null) return false;
-  return days <= WARNED_DAYS ? Boolean(warning) : days < SOON_DAYS;
-}
 
 const denied = (seats) => times(deniedToday.value.get(seats.feature));
 

@@ -6,17 +6,20 @@ import { Unread, useAsked } from "./asked.js";
 import { age } from "./clock.js";
 import { contactOf, Linked } from "./contact.js";
 import { reasonOf } from "./denied.js";
+import { useGuess } from "./guess.js";
 import { html, useState } from "./library.js";
 import { askToRevokeAll, byFeature } from "./revoke.js";
 import { granting, names } from "./state.js";
-import { usually } from "./waiting.js";
+import { seatsUpTo, useQueue } from "./waiting.js";
 import { count, listed, moment, ordinal, seatsOf, sentence, span } from "./words.js";
 
 /** So many features that somebody lacks are told of. */
 const TOLD = 3;
+/** The `say` of a rule that names a contact stands in place of the pool's. */
+const NAMES_CONTACT = /\b(ask|call|contact|write)\b|\w@\w|https?:/i;
 
 /** `field` says whether `name` is a "user" or a "host"; `known` has the entries of all who were found. */
-export function Person({ field, name, known, queue, atLeast }) {
+export function Person({ field, name, known, atLeast }) {
   const own = (all) => all.filter(({ client }) => client[field] === name);
   const [holds, waits, offline, booked] = [
     known.holds,
@@ -36,13 +39,14 @@ export function Person({ field, name, known, queue, atLeast }) {
     ${waits.slice(0, TOLD).map(
       (one) => html`<p key=${one.id + one.feature}>
         ${who} is ${ordinal(one.place)} in the queue for <${Link} feature=${one.feature} />, and has waited${" "}
-        <span aria-live="off">${span(age(one.since))}</span>. ${usually(queue, one.feature)} <${Help} feature=${one.feature} full />
+        <span aria-live="off">${span(age(one.since))}</span>. <${When} feature=${one.feature} place=${one.place} />${" "}
+        <${Help} feature=${one.feature} full />
       </p>`,
     )}
     ${denied.slice(0, TOLD).map(
       (one) => html`<div key=${one.feature}>
         <p>${who} was denied <${Link} feature=${one.feature} /> at ${moment(one.time)}: ${reasonOf(one)}.</p>
-        <${Check} feature=${one.feature} client=${one.client} seats=${one.count} before=${reasonOf(one)} queue=${queue} />
+        <${Check} feature=${one.feature} client=${one.client} seats=${one.count} before=${reasonOf(one)} />
       </div>`,
     )}
     ${
@@ -63,7 +67,7 @@ export function Person({ field, name, known, queue, atLeast }) {
 }
 
 /** Somebody of whom nothing is known may still ask whether a start would succeed. */
-export function Stranger({ name, queue }) {
+export function Stranger({ name }) {
   const [feature, setFeature] = useState("");
   return html`<div class="person">
     <p>Nobody called “<bdi>${name}</bdi>” has seats, waits, or was denied of late.</p>
@@ -74,21 +78,21 @@ export function Stranger({ name, queue }) {
         ${names.value.toSorted().map((one) => html`<option value=${one}>${one}</option>`)}
       </select>
     </label>
-    ${feature && html`<${Check} feature=${feature} client=${{ user: name }} seats=${1} queue=${queue} />`}
+    ${feature && html`<${Check} feature=${feature} client=${{ user: name }} seats=${1} />`}
   </div>`;
 }
 
 const Link = ({ feature }) => html`<a href=${address({ feature })}>${feature}</a>`;
 
 /** Whether a checkout would be granted now; the reason is repeated unless it is the one of `before`. */
-function Check({ feature, client: { user, host }, seats, before, queue }) {
+function Check({ feature, client: { user, host }, seats, before }) {
   const query = new URLSearchParams({ count: seats, ...(user && { user }), ...(host && { host }) });
   const path = `v1/features/${encodeURIComponent(feature)}/check?${query}`;
   const asked = useAsked(
     path,
     (event) => event.feature === feature || event.kind === "administration",
   );
-  const { granted, reason, detail, place, usual } = asked.found ?? {};
+  const { granted, reason, detail, place } = asked.found ?? {};
   if (!asked.found || asked.fault) {
     return html`<${Unread} asked=${{ fault: asked.fault }} what="the state now" /> <${Help} feature=${feature} />`;
   }
@@ -99,9 +103,20 @@ function Check({ feature, client: { user, host }, seats, before, queue }) {
   return html`<p class="now">
     ${why === before ? "That is still so." : `${before ? `Now: ${why}` : `No. ${sentence(why)}`}.`}
     ${full && place > 0 && ` A program that waits would be ${ordinal(place)} in the queue.`}
-    ${full && usual > 0 && ` ${usually({ usual: { [feature]: usual }, waiting: queue?.waiting ?? [] }, feature)}`}${" "}
-    <${Help} feature=${feature} full=${full} />
+    ${full && place > 0 && html` <${When} feature=${feature} place=${place - 1} more=${seats} />`}${" "}
+    ${!(reason === "excluded" && NAMES_CONTACT.test(why.split("”: ")[1] ?? "")) && html`<${Help} feature=${feature} full=${full} />`}
   </p>`;
+}
+
+/** When the queue of a feature is served up to a place, and `more` seats after it. */
+function When({ feature, place, more = 0 }) {
+  const { found } = useQueue(feature);
+  return found && html`<${Guess} feature=${feature} queue=${found} seats=${seatsUpTo(found, place) + more} />`;
+}
+
+function Guess({ feature, queue, seats }) {
+  const { brief, note } = useGuess(feature, queue)(seats);
+  return html`<span aria-live="off">${brief && `${brief}. `}${note}</span>`;
 }
 
 /** Whom to ask about a feature: its holders if it is `full`, and the administrator's contact. */

@@ -111,7 +111,7 @@ function options(UPlot, width, latest) {
       line("in use", "--seat", { fill: color("--rest") }),
       line("in service", "--soft", { dash: [3, 3] }),
       bars("waited for", "--wait"),
-      bars("denied", "--bad"),
+      bars("requests denied", "--bad"),
     ],
   };
 }

@@ -39,6 +39,10 @@ const byName = new Map();
 export const looking = signal(!document.hidden);
 document.addEventListener("visibilitychange", () => (looking.value = !document.hidden));
 
+/** Whether this machine has a network, as far as the browser knows. */
+export const online = signal(navigator.onLine);
+for (const kind of ["online", "offline"]) addEventListener(kind, () => (online.value = navigator.onLine));
+
 /** The signal of one feature. */
 export function feature(name) {
   if (!byName.has(name)) byName.set(name, signal(undefined));

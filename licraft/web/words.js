@@ -86,5 +86,8 @@ export function lastDay(text) {
 /** A server's sentence with its dates written like those of the page. */
 export const dated = (text) => text.replace(/(?<= )\d{4}-\d\d-\d\d(?![\w-])/g, day);
 
+/** A server's sentence with quotation marks in place of its backticks. */
+export const quoted = (text) => text.replace(/`([^`]*)`/g, "“$1”");
+
 /** The seats of some checkouts together. */
 export const seatsOf = (all) => all.reduce((sum, one) => sum + one.count, 0);

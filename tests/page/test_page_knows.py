@@ -40,8 +40,8 @@ def test_after_a_laptops_sleep_the_page_is_where_it_was(look, pool):
     expect(page.get_by_role("region", name="Who has seats of cad")).to_be_visible()
     for _ in range(3):
         page.context.set_offline(True)
-        expect(headline(page)).to_contain_text("beta is silent. This picture is of")
-        expect(page.locator(".warning")).to_contain_text("this machine has no network")
+        expect(headline(page)).to_contain_text("This machine has no network. This picture is of")
+        expect(page.locator(".warning")).not_to_contain_text("is silent")
         page.wait_for_timeout(6000)  # The gap itself.
         page.context.set_offline(False)
         expect(headline(page)).to_contain_text("cad is full.")

@@ -94,8 +94,69 @@ def test_the_ninth_in_the_queue_is_told_the_place_and_can_be_reached(look, pool)
     queue[0]["since"] = f"{datetime.now(UTC) - timedelta(hours=1):%FT%TZ}"
     expect(look("#/feature/cad").locator(".wanting")).to_contain_text("The queue is slower")
     find(page, "user12")
-    expect(answer).to_contain_text("slower than the usual 6 min, so there is no estimate.")
+    expect(answer).to_contain_text("slower than the usual 6 min, and too few seats came back")
     page.unroute("**/v1/queue*")
+
+
+def stamp(seconds=0):
+    """The time in so many seconds, as the API has it."""
+    return f"{datetime.now(UTC) + timedelta(seconds=seconds):%FT%TZ}"
+
+
+@pytest.mark.parametrize(
+    "part", [slice(1, 3), pytest.param(slice(None), marks=pytest.mark.long)], ids=["two", "all"]
+)
+def test_somebody_who_waits_gets_a_guess_from_what_the_pool_knows(look, part):
+    one = {"feature": "cad", "count": 1, "server": "beta", "since": stamp(-3600)}
+    waiting = [one | {"place": at, "id": f"c{at}", "client": {"user": f"w{at}"}} for at in (1, 2)]
+    held = [
+        one | {"id": f"h{at}", "client": {}, "granted_at": stamp(-age), "last_heartbeat": stamp()}
+        for at, age in enumerate((3000, 1800))
+    ]
+    away = one | {"id": "lap", "count": 2, "client": {}, "until": stamp(7200)}
+    job = {"id": "7", "state": "booked", "client": {}, "until": stamp(3 * 3600)}
+    job["features"] = [{"name": "cad", "count": 3, "used": 1}]
+    silent = [holder | {"last_heartbeat": stamp(-480)} for holder in held]
+    cases = [
+        ({}, r"Too few seats came back of late for a guess\. Ask a colleague who has a seat"),
+        ({"pace": 300, "held": [3600] * 3}, "about 10 min. That is a guess by the queue's pace"),
+        (
+            {"held": [60, 3600, 3600, 3600]},
+            r"about (2\d|30) min. That is a guess by how long seats",
+        ),
+        ({"held": [60, 60, 60, 3600]}, "Too few seats came back"),
+        ({"seats": [away]}, "due in about 2 h. That is so unless offline seats are renewed"),
+        ({"seats": [away], "pace": 300}, "about 10 min. That is a guess"),
+        ({"bookings": [job]}, "due in about 3 h. That is so unless a booking is extended"),
+        ({"authorizations": silent, "pace": 300}, "about 2 min. That is so unless a silent"),
+    ]
+    nothing = {"waiting": waiting, "total": 2, "usual": {}, "silent": [], "seats": []}
+    nothing |= {"bookings": [], "authorizations": held, "as_of": {"beta": stamp()}}
+    told = dict(nothing)
+    paths = re.compile(r"/v1/(queue|offline|bookings|authorizations\?.*feature=)")
+    page = look(
+        "#/log", before=lambda page: page.route(paths, lambda route: route.fulfill(json=told))
+    )
+    for known, said in cases[part]:
+        told = nothing | known
+        expect(find(page, "w2").locator(".person")).to_contain_text(re.compile(said))
+        expect(find(page, "")).to_have_count(0)
+    told = nothing | {"pace": 300}
+    press(page, "cad")
+    expect(page.locator(".waits p")).to_have_text(
+        [f"Perhaps served in about {n} min" for n in (5, 10)]
+    )
+
+
+@pytest.mark.long
+def test_clearing_the_search_opens_the_feature_again(look):
+    page = look("", viewport={"width": 1280, "height": 720})
+    held = page.get_by_role("region", name="Who has seats of cad")
+    expect(held).to_be_visible()
+    find(page, "eve")
+    expect(held).to_have_count(0)
+    find(page, "")
+    expect(held).to_be_visible()
 
 
 def test_laptops_and_servers_are_found(look, pool):
@@ -226,6 +287,69 @@ def test_a_line_of_trouble_leads_to_its_place(look, pool):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("feature", "seats", "gap"), [("a", 2, 0), ("b", 1, 0), ("c", 2, 1)])
+def test_a_license_ends_in_45_days_unless_all_its_seats_are_renewed(
+    look, pool, feature, seats, gap
+):
+    last = datetime.now(UTC).date() + timedelta(45)
+    add_code(pool, feature=feature, count=2, expires=last)
+    page = look()
+    notes = row(page, feature).locator(".notes")
+    expect(notes).to_contain_text("ends ")
+    add_code(pool, feature=feature, count=seats, starts=last + timedelta(1 + gap))
+    add_code(pool, feature=f"{feature}-later", count=1, expires=last)
+    expect(row(page, f"{feature}-later").locator(".notes")).to_contain_text("ends ")
+    expect(notes).to_have_text("" if (seats, gap) == (2, 0) else re.compile("ends "))
+    press(page, feature)
+    expect(row(page, feature).locator(".codes")).to_contain_text(re.compile(r"seats? from \d"))
+
+
+@pytest.mark.long
+def test_a_row_names_the_hour_of_its_end_in_the_west_and_its_name_can_be_copied(look, pool):
+    add_code(pool, feature="westward", count=2, expires=datetime.now(UTC).date() + timedelta(9))
+    page = look("#/?show=ends", timezone_id="America/Phoenix")
+    expect(page.locator(".trouble")).to_contain_text("westward")
+    expect(row(page, "westward").locator(".notes")).to_contain_text(" at 17:00")
+    name = page.get_by_role("button", name="westward", exact=True)
+    box = name.bounding_box()
+    page.mouse.move(box["x"], box["y"] + box["height"] / 2)
+    page.mouse.down()
+    page.mouse.move(box["x"] + box["width"], box["y"] + box["height"] / 2, steps=5)
+    page.mouse.up()
+    assert page.evaluate("getSelection().toString()") == "westward"
+    expect(name).to_have_attribute("aria-expanded", "false")
+
+
+@pytest.mark.long
+def test_the_log_says_each_change_in_words(look, pool):
+    seat = pool.checkout("alpha", "sim", client={"user": "ivan", "host": "ws9"})
+    taken = {"feature": "sim", "id": "lap3", "machine": ["id.3"]}
+    assert pool.ask("alpha", "POST", "/v1/offline", taken).status == 201
+    install_policy(pool, "- deny: sim\n  for: carl\n")
+    changes = {
+        "Took 1 seat of sim back from ivan@ws9": ("DELETE", f"authorizations/{seat['id']}"),
+        "Wrote off the offline seats lap3 of sim": ("DELETE", "offline/lap3"),
+        "Set the pool's name": ("PUT", "pool", {"shown_as": "Acme"}),
+        "Made a token for uwe, who reads": (
+            "POST",
+            "administrators",
+            {"name": "uwe", "role": "reads"},
+        ),
+        "Withdrew the token of uwe": ("DELETE", "administrators/uwe"),
+        "Had beta reread its files": ("POST", "servers/beta/reload"),
+    }
+    for method, path, *body in changes.values():
+        assert pool.ask("alpha", method, f"/v1/{path}", *body).status < 300, path
+    expect(look().locator(".events")).to_contain_text("admin token had beta reread its files")
+    log = look("#/log").get_by_role("region", name="The audit log")
+    for said in (*changes, "Installed license file 1 with 3 codes", "Installed policy "):
+        expect(log).to_contain_text(said)
+    expect(log).not_to_contain_text(
+        re.compile("(id|name|server|license|policy)=|sha256|[0-9a-f]{8}")
+    )
+
+
+@pytest.mark.long
 def test_an_administrator_gets_a_token_and_the_log_has_the_name(look, pool):
     page = look("#/settings")
     press(page, "Add an administrator")
@@ -260,6 +384,28 @@ def test_guests_see_as_much_as_the_settings_allow(look, pool):
     expect(guest.get_by_role("button", name="Ask ann for the seat")).to_be_visible()
     expect(find(guest, "eve")).to_contain_text("eve was denied cad")
     settle(pool, public=False, public_names=False, contact="")
+
+
+@pytest.mark.long
+def test_a_denial_by_a_rule_is_in_plain_words_with_one_contact(look, pool):
+    install_policy(pool, "- deny: sim\n  for: dora\n  say: ask the design office\n")
+    settle(pool, contact="Erika, 4711")
+    for _ in range(2):
+        known = len(pool.get("alpha", "/v1/denials?user=dora")["events"])
+        assert pool.checkout("alpha", "sim", client={"user": "dora"}).status == 403
+        wait_for(
+            lambda n=known: len(pool.get("alpha", "/v1/denials?user=dora")["events"]) > n,
+            30.0,
+            "it is a denial",
+        )
+    found = find(look(), "dora")
+    expect(found.locator(".now")).to_have_text("That is still so.")
+    expect(found.locator(".denied")).to_contain_text("and once before")
+    expect(found.locator(".denied")).to_contain_text("“deny sim for dora”: ask the design office.")
+    expect(found).not_to_contain_text(re.compile("`|Erika|licraft"))
+    install_policy(pool, "- deny: sim\n  for: dora\n  say: not during the audit\n")
+    expect(found.locator(".now")).to_contain_text("not during the audit. Ask Erika, 4711.")
+    settle(pool, contact="")
 
 
 @pytest.mark.long
