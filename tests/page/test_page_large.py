@@ -22,20 +22,16 @@ BYTES_PER_S = 2_000_000 // 8
 
 FRAMES = 240
 SCROLL = """async (list, frames) => {
+  const begun = await new Promise(requestAnimationFrame);
   for (let frame = 0; frame < frames; frame++) {
     list.scrollTop += 120;
     await new Promise(requestAnimationFrame);
   }
+  return (1000 * frames) / (document.timeline.currentTime - begun);
 }"""
+"""Scrolls by three rows in each frame, and returns the frames a second."""
 
 EMPTY = "<div style='height: 400px; overflow: auto'><div style='height: 400000px'></div></div>"
-
-
-def frames_per_s(scrolled):
-    """Scroll a list by three rows in each frame."""
-    begun = time.monotonic()
-    scrolled.evaluate(SCROLL, FRAMES)
-    return FRAMES / (time.monotonic() - begun)
 
 
 def stopwatch(page):
@@ -110,7 +106,7 @@ def test_long_names_are_whole_and_all_features_can_be_shown(look):
 def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look, browser):
     with browser.new_page() as empty:
         empty.set_content(EMPTY)
-        most = frames_per_s(empty.locator("div").first)
+        most = empty.locator("div").first.evaluate(SCROLL, FRAMES)
     page = look()
     page.get_by_role("searchbox", name=FIELD).fill("node")
     found = page.get_by_role("region", name="What was found")
@@ -121,7 +117,7 @@ def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look,
     table = page.get_by_role("region", name="Who was found")
     table.scroll_into_view_if_needed()
     worked_s = stopwatch(page)
-    frames = frames_per_s(table)
+    frames = table.evaluate(SCROLL, FRAMES)
     frame_ms = 1000 * worked_s() / FRAMES
     print(f"{frame_ms:.1f} ms of work for a frame; {frames:.1f} frames a second; empty: {most:.1f}")
     assert frame_ms < 1000 / 60
