@@ -58,6 +58,7 @@ export function Log() {
             label="The audit log"
             columns=${COLUMNS}
             rows=${rows}
+            whole
             sort=${view.value.by || "-when"}
             onSort=${(by) => adjust({ by }, { typing: true })}
           />

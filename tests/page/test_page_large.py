@@ -6,7 +6,7 @@ import pytest
 from support.processes import ServerPool, wait_for
 
 from page.browser import missing
-from page.pages import FIELD, headline, press
+from page.pages import FIELD, headline, press, serious_faults
 
 if reason := missing():
     pytest.skip(reason, allow_module_level=True)
@@ -126,3 +126,8 @@ def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look,
     table.evaluate("list => list.scrollTop = list.scrollHeight")
     expect(table.get_by_role("row").last).to_contain_text(f"user{FULL + HOLDERS - 1}")
     expect(table.get_by_role("row").last).to_be_in_viewport()
+    heads, cells = table.get_by_role("columnheader"), table.get_by_role("row").last.locator("td")
+    expect(heads.first).to_be_in_viewport()
+    lefts = "all => all.map(one => one.getBoundingClientRect().left)"
+    assert cells.evaluate_all(lefts) == pytest.approx(heads.evaluate_all(lefts), abs=1)
+    assert serious_faults(page) == []
