@@ -126,7 +126,7 @@ def _nameless_queue(found: QueueList) -> QueueList:
         QueuedView(w.place, "", w.feature, w.count, _NOBODY, w.server, w.since)
         for w in found.waiting
     ]
-    return QueueList(waiting, found.total, found.usual, found.silent)
+    return QueueList(waiting, found.total, found.usual, found.silent, found.pace, found.held)
 
 
 def _nameless_check(check: Check) -> Check:

@@ -3,11 +3,10 @@
 import { address, adjust, view } from "./address.js";
 import { Bar, Curve } from "./bar.js";
 import { deniedOfLate, times } from "./denials.js";
-import { endsSoon } from "./ends.js";
 import { Feature } from "./feature.js";
 import { Filters } from "./filters.js";
 import { batch, html, signal } from "./library.js";
-import { FILTERS, order, ORDERS, passing, reading } from "./order.js";
+import { endsSoon, FILTERS, order, ORDERS, passing, reading } from "./order.js";
 import { sought } from "./search.js";
 import { feature, featuresRead, granting, offline, unused, wanted } from "./state.js";
 import { count, figure, lastDay } from "./words.js";

@@ -2,12 +2,15 @@
 
 import { view } from "./address.js";
 import { deniedToday, times } from "./denials.js";
-import { endsSoon } from "./ends.js";
 import { computed, effect, signal } from "./library.js";
 import { sought } from "./search.js";
 import { features, offline, unused, used, wanted } from "./state.js";
 
 const SETTLED_MS = 10_000;
+const SOON_DAYS = 60;
+
+export const endsSoon = ({ status, expires_in_days: days }) =>
+  status === "valid" && days !== null && days < SOON_DAYS;
 
 const denied = (seats) => times(deniedToday.value.get(seats.feature));
 

@@ -54,7 +54,8 @@ class UseHistory:
         self._count = 0
         self._short: _Steps = {}
         self._long: _Steps = {}
-        self._last_denial: PoolEvent | None = None
+        # The denials so far are from the usage log, and from before this start.
+        self._last_denial: PoolEvent | None = denials.recent[-1] if denials.recent else None
         self._denied: Counter[str] = Counter()
         self._adding: Iterator[None] = iter(())
         self.advice: list[str] = []

@@ -124,3 +124,14 @@ def test_after_a_month_of_sleep_a_day_is_caught_up(seen):
     for _ in range(2000):
         seen.history.tick()
     assert len(seen.history.last(24).features[CAD].in_use) == 144
+
+
+async def test_denials_from_before_a_restart_are_not_counted_anew():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 1})
+        pool.server("alpha").events.tell(EventKind.DENIED, feature="cad")
+        await pool.stop("alpha")
+        pool.start("alpha")
+        await pool.advance(STEP_S + 5)
+        assert len(pool.server("alpha").denials.recent) == 1
+        assert pool.server("alpha").history(1).features["cad"].denied == [0]
