@@ -80,6 +80,8 @@ def busy(enduring):
     ask("PUT", "/v1/pool", {"ttl": 3600, "contact": "the help desk"}, 200)
     ask("PUT", "/v1/policy", {"text": POLICY, "anyway": True}, 200)
     ask("POST", "/v1/administrators", {"name": "secret-admin", "role": "reads"}, 201)
+    brief = ask("POST", "/v1/authorizations", {"feature": "cad", "client": who("brief")}, 201)
+    pool.checkin("alpha", brief["token"])
     seats = {"feature": "cad", "count": 98, "id": "secret-id", "client": who("holder"), "wait": 30}
     held = ask("POST", "/v1/authorizations", seats, 201)
     away = {"feature": "cad", "id": "secret-laptop", "machine": ["a" * 16], "client": who("away")}
@@ -137,6 +139,7 @@ def test_without_names_no_call_tells_one(busy):
     assert all(answer.status == 200 for answer in found.values())
     lists = found["list_authorizations"]["authorizations"], found["queue"]["waiting"]
     assert [len(each) for each in lists] == [1, 1]
+    assert busy.ask("alpha", "GET", "/v1/queue?feature=cad", token="")["held"]
     events = past_events(busy)
     assert {"granted", "denied", "waiting", "offline"} <= {event["kind"] for event in events}
     paths = "/v1/features/cam/check", "/v1/features/nothing", "/v1/authorizations?server=none"
