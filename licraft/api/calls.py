@@ -110,6 +110,7 @@ _LINES_AT_ONCE = 500
 _Number = Annotated[str, Meta(pattern=r"^[0-9]{1,15}$(?!\n)")]
 _Hours = Annotated[str, Meta(pattern=r"^([1-9]|1[0-9]|2[0-4])$(?!\n)")]
 _Seats = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,5}$(?!\n)")]
+_Seconds = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,6}$(?!\n)")]
 _Most = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,3}$(?!\n)")]
 _Place = Annotated[str, Meta(max_length=1024)]
 _Time = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]{5,15}Z)?$(?!\n)")]
@@ -265,6 +266,7 @@ _VIEWS = (
                 parameters.get("server"),
                 parameters.get("search", ""),
                 int(parameters.get("limit", "0")),
+                int(parameters.get("silent", "0")),
             )
         ),
         answers={200: AuthorizationList},
@@ -275,6 +277,7 @@ _VIEWS = (
             Parameter("server", "query", Name, "Only granted by this server", "alpha"),
             Parameter("search", "query", ShortText, "Only with this in user, host or app", "ws1"),
             Parameter("limit", "query", _Most, "At most so many, the longest held first", "200"),
+            Parameter("silent", "query", _Seconds, "Only if not heard for so many seconds", "45"),
         ),
     ),
     Call(

@@ -95,7 +95,7 @@ def _public_pool(pool: PoolView) -> PoolView:
     return msgspec.structs.replace(
         pool,
         servers=[msgspec.structs.replace(server, peer="") for server in pool.servers],
-        trouble=["there is trouble that an administrator should look at"] if pool.trouble else [],
+        trouble=["there is a warning for administrators"] if pool.trouble else [],
         advice=[],
         concerns=[],
     )
@@ -113,7 +113,7 @@ def _nameless_holders(found: AuthorizationList) -> AuthorizationList:
         )
         for a in found.authorizations
     ]
-    return AuthorizationList(holders, found.truncated, found.as_of)
+    return AuthorizationList(holders, found.truncated, found.as_of, found.total)
 
 
 def _no_id(checkout: str) -> str:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from statistics import correlation, linear_regression
 from typing import NamedTuple
 
 from licraft.reports.results import FeatureUsage
@@ -10,6 +11,8 @@ from licraft.reports.results import FeatureUsage
 LEAST_REQUESTS, LEAST_DAYS = 100, 7
 """With less to go by, a report does not say how many seats to buy."""
 _MONTH_DAYS = 31
+_TREND_MONTHS, _STEADY = 6, 0.7
+"""Demand grows if so many months are known, and time and demand correlate so well."""
 
 
 class Wanted(NamedTuple):
@@ -32,7 +35,7 @@ def busiest_of(whole: Wanted, months: Iterable[Wanted], days: int) -> Wanted:
 
 
 def purchase(
-    licensed: int | None, whole: Wanted, months: Iterable[Wanted], days: int
+    licensed: int | None, whole: Wanted, months: Sequence[Wanted], days: int
 ) -> tuple[int | None, str]:
     """How many seats to buy for the busiest month, and a sentence that says so.
 
@@ -52,7 +55,22 @@ def purchase(
         said = f"{have}, and {busiest.enough:,} were wanted; {too_few} to say how many to buy"
         return None, said if lacking else ""
     said = f"{have}; {busiest.enough:,} would have been enough {busiest.when}: buy {lacking:,}"
-    return lacking, said if lacking else ""
+    more = _growth(months)
+    if not more or busiest.enough + more <= licensed:
+        return lacking, said if lacking else ""
+    trend = (
+        f"demand grows by {_seats(more)} a year: at that rate {busiest.enough + more:,} next year"
+    )
+    return lacking, f"{said}; {trend}" if lacking else f"{have}, enough so far; {trend}"
+
+
+def _growth(months: Sequence[Wanted]) -> int:
+    """The seats by which demand has grown in a year; 0 if it has not, or not steadily."""
+    known = {at: one.enough for at, one in enumerate(months) if one.requests >= LEAST_REQUESTS}
+    places, seats = list(known), list(known.values())
+    if len(known) < _TREND_MONTHS or len(set(seats)) == 1 or correlation(places, seats) < _STEADY:
+        return 0
+    return round(12 * linear_regression(places, seats).slope)
 
 
 def advice(use: FeatureUsage) -> str:

@@ -92,7 +92,10 @@ export async function ask(path, { body, ...options } = {}) {
   try {
     return await request(path, { ...options, body: sent, headers: headers() });
   } catch (fault) {
-    if (fault.status === 401) await findRole().catch(() => {});
+    if (fault.status === 401) {
+      fault.message = "this needs a valid token: sign in"; // The server's words are for programs.
+      await findRole().catch(() => {});
+    }
     throw fault;
   }
 }

@@ -11,7 +11,7 @@ export function Everybody() {
   const { show, user = "" } = view.value;
   const { text, field, is } = understand(seesNames() ? user : "");
   const silent = show === "silent" || is.includes("silent");
-  const asked = useHolders("", text, { all: silent, field });
+  const asked = useHolders("", text, { silent, field });
   const nobody = text ? `Nobody who has a seat fits “${text}”.` : "Nobody has a seat.";
   return html`<h1 class="heading">Who has seats</h1>
     <${Filters} all=${{ "": "All", silent: "Silent" }}>
@@ -28,6 +28,6 @@ export function Everybody() {
       }
     <//>
     <section class="box everybody">
-      <${Holders} asked=${asked} label="Who has seats" none=${silent ? "No program is silent." : nobody} onlySilent=${silent} />
+      <${Holders} asked=${asked} label="Who has seats" none=${silent ? "No program is silent." : nobody} onlySilent=${silent} byMachine=${silent || Boolean(text)} />
     </section>`;
 }

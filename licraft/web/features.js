@@ -1,10 +1,11 @@
 // The list of features: a row each, the fullest first. A click opens one.
 
-import { address, adjust, view } from "./address.js";
+import { adjust, view } from "./address.js";
 import { Bar, Curve } from "./bar.js";
 import { deniedOfLate, times } from "./denials.js";
 import { Feature } from "./feature.js";
 import { Filters } from "./filters.js";
+import { SilentLink } from "./holders.js";
 import { batch, html, signal } from "./library.js";
 import { endsSoon, FILTERS, order, ORDERS, passing, reading } from "./order.js";
 import { sought } from "./search.js";
@@ -71,7 +72,7 @@ export function Features() {
     : "No feature is licensed yet.";
   const labels = Object.fromEntries([...FILTERS].map(([name, [label]]) => [name, label]));
   return html`<${Filters} all=${labels} typed=${typed}>
-      <a href=${address({ page: "holders", show: "silent" })}>Silent machines</a>
+      <${SilentLink} />
       <select aria-label="Order of the features" value=${sort} onChange=${(event) => adjust({ sort: event.target.value })}>
         ${[...ORDERS].map(([name, [label]]) => html`<option value=${name}>${label}</option>`)}
       </select>

@@ -88,7 +88,7 @@ export function Silent() {
   const { text, field } = sought.value;
   return html`<section class="box found" aria-label="What was found">
     <h3>Silent programs</h3>
-    <${Holders} asked=${useHolders("", text, { all: true, field })} label="Who was found" none="No program is silent." onlySilent />
+    <${Holders} asked=${useHolders("", text, { silent: true, field })} label="Who was found" none="No program is silent." onlySilent />
   </section>`;
 }
 

@@ -5,7 +5,7 @@ import { mayChange, seesNames } from "./api.js";
 import { Unread, useAsked } from "./asked.js";
 import { askForSeat } from "./asks.js";
 import { html, useMemo, useState } from "./library.js";
-import { askToRevoke } from "./revoke.js";
+import { askToRevoke, askToRevokeAll } from "./revoke.js";
 import { pool } from "./state.js";
 import { Table } from "./table.js";
 import { lingers } from "./who.js";
@@ -14,21 +14,24 @@ import { count, figure, moment, seatsOf, span } from "./words.js";
 const FIRST = 200;
 /** After this share of the ttl a program has missed two heartbeats. */
 const SILENT = 0.75;
+const silentAfter = () => Math.ceil(SILENT * pool.peek().ttl);
+const NAMED = 5;
 const OLD_MS = 10_000;
 const WHOLE_EACH_MS = 30_000;
 
 /**
  * The holders, read anew when something happens to them: those of the longest standing, until
- * somebody calls `showAll` or `all` are needed. With a `field` the `search` is a whole name in it.
+ * somebody calls `showAll`, or the `silent` ones. With a `field` the `search` is a whole name in it.
  */
-export function useHolders(feature, search, { all = false, field = "" } = {}) {
-  const topic = JSON.stringify([feature, search]);
+export function useHolders(feature, search, { silent = false, field = "" } = {}) {
+  const topic = JSON.stringify([feature, search, silent]);
   const [wholeOf, setWholeOf] = useState("");
-  const whole = all || Boolean(field) || wholeOf === topic || Boolean(view.value.by);
+  const whole = silent || Boolean(field) || wholeOf === topic || Boolean(view.value.by);
   const query = new URLSearchParams({
     ...(!whole && { limit: FIRST }),
     ...(feature && { feature }),
     ...(search && { search }),
+    ...(silent && seesNames() && { silent: silentAfter() }),
   });
   const [long, setLong] = useState(false);
   const concerns = (event) => !long && "count" in event && (!feature || event.feature === feature);
@@ -52,8 +55,31 @@ export function silence(one, asOf) {
   return silent > SILENT * pool.peek().ttl ? silent : 0;
 }
 
+/** The way to silent programs; administrators see how many machines have some. */
+export function SilentLink() {
+  const path = mayChange() && `v1/authorizations?silent=${silentAfter()}&limit=${FIRST}`;
+  const { found } = useAsked(path, () => false);
+  const silent = found?.authorizations.filter((one) => silence(one, found.as_of)) ?? [];
+  const machines = new Set(silent.map(({ client }) => client.host)).size;
+  return html`<a class=${machines ? "wait" : ""} href=${address({ page: "holders", show: "silent" })}>
+    Silent machines${machines > 0 && html`: <b>${machines}${found.truncated && "+"}</b>`}
+  </a>`;
+}
+
+/** A button for each machine of some checkouts, if they are few. */
+function Machines({ rows }) {
+  const hosts = [...Map.groupBy(rows, ({ client }) => client.host)].filter(([host]) => host);
+  if (!mayChange() || hosts.length > NAMED) return null;
+  return hosts.map(
+    ([host, own]) => html`<p key=${host}>
+      <b>${host}</b> has ${count(seatsOf(own), "seat")} here.${" "}
+      <button onClick=${() => askToRevokeAll("host", host)} aria-label=${`Take all back from ${host}`}>Take all back</button>
+    </p>`,
+  );
+}
+
 /** The table of an answer of `useHolders`, of one `feature` or of any; `none` is said if it is empty. */
-export function Holders({ asked, label, none, feature = "", onlySilent = false }) {
+export function Holders({ asked, label, none, feature = "", onlySilent = false, byMachine = onlySilent }) {
   const { found, showAll, long, at } = asked;
   const rows = useMemo(
     () => found?.authorizations.filter((one) => !onlySilent || silence(one, found.as_of)),
@@ -66,7 +92,8 @@ export function Holders({ asked, label, none, feature = "", onlySilent = false }
   const old = html`${unread}<${Old} asOf=${found.as_of} />`;
   if (!rows.length) return html`${none && html`<p class="nothing">${none}</p>`}${old}`;
   const total = `${count(rows.length, "checkout")} with ${count(seatsOf(rows), "seat")}`;
-  return html`<${Table}
+  const first = `The first ${figure(found.authorizations.length)}`;
+  return html`${byMachine && html`<${Machines} rows=${rows} />`}<${Table}
       label=${label}
       columns=${all}
       rows=${rows}
@@ -74,7 +101,7 @@ export function Holders({ asked, label, none, feature = "", onlySilent = false }
       onSort=${(by) => adjust({ ...(feature && { feature }), by: by === "since" ? "" : by }, { typing: true })}
     />
     <p class="shown">
-      ${found.truncated ? `The first ${figure(found.authorizations.length)}: there are more` : total}
+      ${found.truncated ? first + (found.total ? ` of ${figure(found.total)}` : ": there are more") : total}
       ${long && `, as of ${moment(at, { seconds: true })}`}
       ${found.truncated && (showAll ? html`<button onClick=${showAll}>Show all</button>` : ". Search to find them.")}
     </p>
@@ -143,7 +170,10 @@ function Does({ one }) {
 
 /** Why somebody has a seat, if that is no usual checkout. */
 function Why({ id, silent }) {
-  if (silent) return html` <small class="wait">silent for ${span(silent)}</small>`;
+  if (silent) {
+    const left = span(Math.max(1, pool.peek().ttl - silent));
+    return html` <small class="wait">silent for ${span(silent)}, free in ${left}</small>`;
+  }
   if (lingers(id)) return html` <small class="soft">kept between two programs</small>`;
   return id.includes("@") && html` <small class="soft">job ${id.split("@")[0]}</small>`;
 }

@@ -64,7 +64,7 @@ function Install() {
       for (const { code } of more)
         await ask("v1/license/codes", { method: "POST", body: { code } });
     dropDraft("license");
-    const added = listed(more.map((code) => `${count(code.count, "seat")} of ${code.feature}`));
+    const added = listed(more.map((code) => `${count(code.count, "seat")} of ${code.feature}${code.starts ? ` from ${day(code.starts)}` : ""}`));
     return {
       said: sequence === null ? `Added ${added}.` : `License file ${sequence} is installed.`,
     };
@@ -115,6 +115,7 @@ function Line({ code, sign }) {
     <b aria-hidden="true">${sign}</b>
     <span>
       ${sign === "−" && "no more: "}${count(code.count, "seat")} of <b>${code.feature}</b>${code.version && `, up to ${code.version}`}
+      ${code.starts && `, from ${day(code.starts)}`}
       ${code.expires ? `, until ${day(code.expires)}` : ", without end"}${code.pool && `, for the pool ${code.pool}`}
       ${seats && used(seats) > 0 && html` <b>(${used(seats)} in use now)</b>`}
     </span>

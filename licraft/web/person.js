@@ -24,7 +24,7 @@ export function Person({ field, name, known, atLeast }) {
   const [holds, waits, offline, booked] = [
     known.holds,
     known.waits,
-    known.offline,
+    known.offline.filter((one) => !one.written_off),
     known.booked,
   ].map(own);
   const served = ({ feature, time }) =>
@@ -119,10 +119,13 @@ function Guess({ feature, queue, seats }) {
   return html`<span aria-live="off">${brief && `${brief}. `}${note}</span>`;
 }
 
+/** On a phone the open feature lies below the window. */
+const toHolders = () => setTimeout(() => document.querySelector(".features .open")?.scrollIntoView(), 100);
+
 /** Whom to ask about a feature: its holders if it is `full`, and the administrator's contact. */
 function Help({ feature, full = false }) {
   const contact = contactOf(feature);
-  const holders = html`<a href=${address({ feature })}>a colleague who has a seat</a>`;
+  const holders = html`<a href=${address({ feature })} onClick=${toHolders}>a colleague who has a seat</a>`;
   if (!contact) return full ? html`Ask ${holders}.` : "Ask the administrator of your licenses.";
   return html`Ask ${full && html`${holders}, or `}<${Linked} text=${contact} />.`;
 }

@@ -171,8 +171,9 @@ async function keep(read, rest, { due = mayLook, old = signal(0) } = {}) {
       readAt = now();
       old.value = 0;
       await pause(rest());
-    } catch {
-      old.value = readAt ||= now();
+    } catch (fault) {
+      // A server that asks for a token is not silent.
+      if (readAt || fault.status !== 401) old.value = readAt ||= now();
       await pause(EACH_MS);
     }
   }

@@ -51,7 +51,7 @@ export function Features({ sheet, features, chosen, onChoose }) {
     file=${["use", sheet]}
   >
     <b>Paid for</b>: licensed today. <b>Wanted</b>: the most seats in use, waited for or denied at one
-    time. <b>Enough</b>: would have served ${"99\u00a0%"} of the requests at once${
+    time; a wait counts when it is over. <b>Enough</b>: would have served ${"99\u00a0%"} of the requests at once${
       byDay(sheet) && sheet.steps.length <= 31 ? "" : ", in the busiest month"
     }. <b>Idle</b>: never used, not even at the peak.
   <//>`;

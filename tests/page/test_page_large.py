@@ -110,7 +110,7 @@ def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look,
     page = look()
     page.get_by_role("searchbox", name=FIELD).fill("node")
     found = page.get_by_role("region", name="What was found")
-    expect(found).to_contain_text("The first 200: there are more")
+    expect(found).to_contain_text("The first 200 of 10,000")
     press(page, "Show all")
     expect(found).to_contain_text("10,000 checkouts with 10,000 seats")
     press(page, "User")
@@ -131,3 +131,17 @@ def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look,
     lefts = "all => all.map(one => one.getBoundingClientRect().left)"
     assert cells.evaluate_all(lefts) == pytest.approx(heads.evaluate_all(lefts), abs=1)
     assert serious_faults(page) == []
+
+
+def test_on_a_phone_a_long_table_has_whole_names_below_their_headings(look):
+    page = look("#/holders", viewport={"width": 390, "height": 800})
+    expect(page.locator("main")).to_contain_text("The first 200 of 10,120")
+    press(page, "Show all")
+    expect(page.locator("main")).to_contain_text("The first 10,000 of 10,120")
+    heads, cells = (
+        page.get_by_role("columnheader"),
+        page.get_by_role("row").last.get_by_role("cell"),
+    )
+    lefts = "all => all.map(one => one.getBoundingClientRect().left)"
+    assert cells.evaluate_all(lefts) == pytest.approx(heads.evaluate_all(lefts), abs=1)
+    assert cells.first.evaluate("cell => cell.scrollWidth <= cell.clientWidth")

@@ -451,3 +451,18 @@ def test_axe_finds_no_serious_fault_in_any_view(look, pool, options):
     press(page, "Change")
     expect(page.locator(".difference")).to_contain_text("1 rule")
     assert serious_faults(page) == []
+
+
+def test_the_first_view_counts_silent_machines_and_leads_to_their_seats(look, pool):
+    listed = pool.get("alpha", "/v1/authorizations").body
+    silent = [one | {"last_heartbeat": stamp(-480)} for one in listed["authorizations"]]
+    told = listed | {"authorizations": [one for one in silent if one["client"]["user"] == "bob"]}
+
+    def with_silence(page):
+        page.route(re.compile(r"authorizations\?.*silent=450"), lambda to: to.fulfill(json=told))
+
+    page = look(before=with_silence)
+    page.get_by_role("link", name="Silent machines: 1").click()
+    expect(page.get_by_role("row").last).to_contain_text("silent for 8 min, free in ")
+    press(page, "Take all back from ws1")
+    expect(page.get_by_role("dialog")).to_contain_text("Take 4 seats back")

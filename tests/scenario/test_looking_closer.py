@@ -35,6 +35,20 @@ async def test_a_limited_list_has_the_longest_held_seats_of_the_whole_pool(hold)
         assert await users(pool, limit=3) == (["ann", "bob", "Zoë"], False)
 
 
+async def test_a_limited_list_counts_all_and_silent_programs_are_found_at_every_server(hold):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 9})
+        await hold(pool)
+        await pool.advance(45.0)
+        await hold(pool)
+        listed = pool.server("gamma").authorizations
+        assert (await listed(None, None, None, limit=1)).total == 6
+        assert (await listed(None, None, None, "ws", limit=1)).total == 4
+        silent = await listed(None, None, None, silent_s=45)
+        assert [one.server for one in silent.authorizations] == list(pool.names)
+        assert (await listed(None, None, None, silent_s=55)).total == 0
+
+
 @pytest.mark.parametrize(
     ("search", "found"),
     [("AN", ["ann"]), ("node", ["Zoë"]), ("zoË", ["Zoë"]), ("WS", ["ann", "bob"]), ("x1", [])],

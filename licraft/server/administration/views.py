@@ -286,11 +286,12 @@ class Views:
         server: str | None,
         search: str = "",
         limit: int = 0,
+        silent_s: int = 0,
     ) -> AuthorizationList | Problem:
         """The checkouts of all servers or one; each server tells its own, if it answers.
 
         `search` is a part of the user's, host's or app's name. With a `limit` the longest held come
-        first.
+        first. With `silent_s` it lists only programs that were not heard for so long.
         """
         known = self._here.state.servers
         if server and server not in known:
@@ -298,7 +299,7 @@ class Views:
             return Problem(404, Code.NOT_FOUND, detail, field="server")
         names = [server] if server else list(known)
         most, sought = limit or LIST_LIMIT, search.casefold()
-        wanted = Search("", feature or "", user or "", sought, limit=most)
+        wanted = Search("", feature or "", user or "", sought, limit=most, silent_s=silent_s)
         parts = await asyncio.gather(
             *(self._reports.listing(replace(wanted, server=name)) for name in names)
         )
@@ -317,10 +318,12 @@ class Views:
                     )
                     for line in part.checkouts[start : start + _LINES_AT_ONCE]
                     if wanted.finds(line.client)  # Servers of older releases do not look.
+                    and (not silent_s or line.heard_at_s <= (part.as_of_s or 0) - silent_s)
                 ]
                 await asyncio.sleep(0)  # Checkouts have their turn.
         if limit:
             lines.sort(key=lambda line: line.granted_at)
+        left_out = [part.total - len(part.checkouts) for part in parts if part.truncated]
         return AuthorizationList(
             authorizations=lines[:most],
             truncated=len(lines) > most or any(part.truncated for part in parts),
@@ -328,6 +331,7 @@ class Views:
                 name: None if part.as_of_s is None else iso(part.as_of_s)
                 for name, part in zip(names, parts, strict=True)
             },
+            total=len(lines) + sum(left_out) if all(n > 0 for n in left_out) else None,
         )
 
     # -- license and audit -----------------------------------------------------------------

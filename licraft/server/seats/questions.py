@@ -68,6 +68,8 @@ class Search(msgspec.Struct, tag="search", array_like=True):
     text: str = ""
     id: str = ""
     limit: int = LIST_LIMIT
+    silent_s: int = 0
+    """Only checkouts that were not heard for so long; the leader knows of no heartbeats."""
 
     def finds(self, client: tuple[str, str, str, int, str]) -> bool:
         """Whether a client has this user, and the `text` in one of its names."""
@@ -109,6 +111,17 @@ class Listing(msgspec.Struct, array_like=True):
     as_of_s: float | None
 
 
+class Found(Listing):
+    """The answer to a `Search`; a `Listing` is read as one, too."""
+
+    total: int = 0
+    """How many a `truncated` list would have; 0 if its server does not tell."""
+
+    def uncounted(self) -> Listing:
+        """The answer to a question of an older release."""
+        return Listing(self.checkouts, self.truncated, self.as_of_s)
+
+
 class ReportAnswer(msgspec.Struct, array_like=True):
     """Whether a report was taken; if not, the server reports its whole record anew."""
 
@@ -135,7 +148,7 @@ class Unused(msgspec.Struct, array_like=True):
 encode = msgspec.msgpack.Encoder().encode
 decode_question = msgspec.msgpack.Decoder(Question).decode
 decode_checkout = msgspec.msgpack.Decoder(ReportedCheckout).decode
-decode_listing = msgspec.msgpack.Decoder(Listing).decode
+decode_listing = msgspec.msgpack.Decoder(Found).decode
 decode_report_answer = msgspec.msgpack.Decoder(ReportAnswer).decode
 decode_unused = msgspec.msgpack.Decoder(Unused).decode
 decode_revoke_answer = msgspec.msgpack.Decoder(RevokeAnswer).decode

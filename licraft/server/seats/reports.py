@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from operator import attrgetter
 from typing import TypeVar, assert_never
@@ -26,7 +26,7 @@ from licraft.server.seats.grants import Grants
 from licraft.server.seats.questions import (
     LIST_LIMIT,
     AskUnused,
-    Listing,
+    Found,
     ListRecord,
     ListReported,
     Report,
@@ -206,10 +206,10 @@ class Reports:
                 return questions.encode(ReportAnswer(self._take(asker, question)))
             case ListRecord(feature, user, limit):
                 wanted = Search(self._here.name, feature, user, limit=limit)
-                return questions.encode(await self._known_here(wanted))
+                return questions.encode((await self._known_here(wanted)).uncounted())
             case ListReported(server, feature, user, limit):
                 wanted = Search(server, feature, user, limit=limit)
-                return questions.encode(await self._known_here(wanted))
+                return questions.encode((await self._known_here(wanted)).uncounted())
             case Search():
                 return questions.encode(await self._known_here(question))
             case Revoke(ids):
@@ -241,29 +241,31 @@ class Reports:
         record.take(report)
         return True
 
-    async def _known_here(self, search: Search) -> Listing:
+    async def _known_here(self, search: Search) -> Found:
         """List the checkouts of a server: this one, or another one that has reported them here."""
         if search.server != self._here.name:
             return await self._reported_by(search)
-        chosen, truncated = await _longest_held(iter(self._grants.record), search)
+        heard_s = self._here.now() - search.silent_s
+        is_silent = (lambda a: a.heard_s <= heard_s) if search.silent_s else None
+        chosen, total = await _longest_held(iter(self._grants.record), search, is_silent)
         lines: list[ReportedCheckout] = []
         for start in range(0, len(chosen), _CHUNK):
             lines += map(self._reportable, chosen[start : start + _CHUNK])
             await asyncio.sleep(0)
-        return Listing(lines, truncated, self._here.clock.wall())
+        return Found(lines, total > 0, self._here.clock.wall(), total)
 
-    async def _reported_by(self, search: Search) -> Listing:
+    async def _reported_by(self, search: Search) -> Found:
         """List the checkouts that a server has reported, except the ones that have moved since."""
         record = self._records.get(search.server)
-        if record is None or not record.next_number:
-            return Listing([], False, None)
+        if record is None or not record.next_number or search.silent_s:
+            return Found([], False, None)
         server = self._grants.state.servers.get(search.server)
         if server is not None and server.reclaimed:
-            return Listing([], False, record.as_of_s)  # No client relies on the rest any more.
+            return Found([], False, record.as_of_s)  # No client relies on the rest any more.
         gone = server.gone if server is not None else {}
         there = (checkout for checkout in record if checkout.id not in gone)
-        chosen, truncated = await _longest_held(there, search)
-        return Listing(chosen, truncated, record.as_of_s)
+        chosen, total = await _longest_held(there, search)
+        return Found(chosen, total > 0, record.as_of_s, total)
 
     # -- asking other servers -------------------------------------------------------------
 
@@ -277,7 +279,7 @@ class Reports:
         except (PeerUnreachable, msgspec.MsgspecError):
             return None  # It is away, or of a release that does not know the question.
 
-    async def listing(self, search: Search) -> Listing:
+    async def listing(self, search: Search) -> Found:
         """List the checkouts of a server: from the server itself, or else from the leader.
 
         If there are more than the limit, the list has the ones that were granted first.
@@ -291,14 +293,15 @@ class Reports:
                     return await self._ask_for(search, asked)
                 except PeerUnreachable:
                     pass
-        return Listing([], False, None)
+        return Found([], False, None)
 
-    async def _ask_for(self, search: Search, asked: str) -> Listing:
+    async def _ask_for(self, search: Search, asked: str) -> Found:
         """Ask another server for checkouts; one of an older release does not search."""
         known = self._grants.state.servers.get(asked)
-        searches = search.text or search.id
+        searches = search.text or search.id or search.silent_s
         question: Search | ListRecord | ListReported = search
-        if not searches or known is None or known.knows < _SEARCH_SINCE:
+        counts = search.limit < LIST_LIMIT
+        if not (searches or counts) or known is None or known.knows < _SEARCH_SINCE:
             plain = search.feature, search.user, LIST_LIMIT if searches else search.limit
             question = ListReported(search.server, *plain)
             if asked == search.server:
@@ -347,24 +350,27 @@ def _chunks(
             yield piece
 
 
-async def _longest_held(record: Iterator[Held], search: Search) -> tuple[list[Held], bool]:
-    """The checkouts that were granted first, and whether there are more than the limit.
+async def _longest_held(
+    record: Iterator[Held], search: Search, only: Callable[[Held], bool] | None = None
+) -> tuple[list[Held], int]:
+    """The checkouts that were granted first, and the number of all if the limit leaves some out.
 
     Requests have their turn while the record is read.
     """
     chosen: list[Held] = []
-    in_order, limit = 0, search.limit
+    in_order, total, limit = 0, 0, search.limit
     is_for_all = not (search.user or search.text)
     newest_s = float("inf")
     while some := list(islice(record, _CHUNK)):
-        chosen += [
+        found = [
             a
-            for a in some
-            if a.granted_at_s <= newest_s
-            and search.feature in ("", a.feature)
+            for a in (filter(only, some) if only else some)
+            if search.feature in ("", a.feature)
             and search.id in ("", a.id)
             and (is_for_all or search.finds(a.client))
         ]
+        total += len(found)
+        chosen += [a for a in found if a.granted_at_s <= newest_s]
         if len(chosen) > in_order + _SORTED_AT_ONCE:
             chosen.sort(key=_GRANTED_AT_S)  # This is quick where most are in order.
             if len(chosen) > limit:
@@ -373,4 +379,4 @@ async def _longest_held(record: Iterator[Held], search: Search) -> tuple[list[He
             in_order = len(chosen)
         await asyncio.sleep(0)
     chosen.sort(key=_GRANTED_AT_S)
-    return chosen[:limit], len(chosen) > limit
+    return chosen[:limit], total if total > limit else 0

@@ -160,6 +160,26 @@ def test_a_purchase_is_advised_only_where_enough_is_known(licensed, whole, month
     assert bool(said) == bool(sentence)
 
 
+@pytest.mark.parametrize(
+    ("licensed", "seats", "said"),
+    [
+        (20, range(18, 26), ": buy 5; demand grows by 12 seats a year: at that rate 37 next year"),
+        (30, range(18, 26), "you have 30 seats, enough so far; demand grows by 12 seats a year"),
+        (37, range(18, 26), ""),
+        (30, range(21, 26), ""),
+        (30, [25] * 8, ""),
+        (30, range(25, 17, -1), ""),
+        (26, [18, 25, 17, 24, 18, 25, 19, 24], ""),
+    ],
+    ids=["short", "short soon", "enough", "few months", "level", "falling", "unsteady"],
+)
+def test_steady_growth_is_carried_on_to_next_year(licensed, seats, said):
+    months = [Wanted("in a month", 400, count) for count in seats]
+    _, sentence = purchase(licensed, YEAR, months, 365)
+    assert said in sentence
+    assert bool(said) == bool(sentence)
+
+
 def test_licensed_seats_are_known_back_to_the_first_event_that_did_not_tell_them():
     seats = LicensedSeats()
     seats.change(100, None)  # of an older release
