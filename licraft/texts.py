@@ -40,8 +40,9 @@ _FENCE = re.compile("(?m)^```.*$")
 # A license code that is too long for a line goes to the next one as a whole, or is broken. Other
 # long words are left alone: no signature would tell that a path was put together wrongly.
 # Compiled when they are used: Python 3.9 cannot, and client programs there read keys with this.
+# No `(...)++`: before 3.11.5, as in Debian 12, Python ends such a match at the wrong place.
 _MOVED_CODE = r"(?m)(:) *\n *(LIC1\.[\w.=-]++)$"
-_BROKEN_CODE = r"(?m)(?<![\w.-])LIC1\.[\w.-]++(?:=? *+\n *+(?![.-]+ *$)[\w.-]++(?= *+=?$))++"
+_BROKEN_CODE = r"(?m)(?<![\w.-])LIC1\.[\w.-]++(?>(?:=? *+\n *+(?![.-]+ *$)[\w.-]++(?= *+=?$))+)"
 _PEM_LINE = re.compile(
     rf"{_DASH}{{2,5}}{_BLANK}?(BEGIN|END){_BLANK}([A-Z0-9 \u00a0]{{1,40}}?){_BLANK}?{_DASH}{{2,5}}"
 )

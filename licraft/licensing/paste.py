@@ -34,7 +34,7 @@ _MARKS = re.compile(r"(?m:^[^\S\n]*(?:[>|][^\S\n]*)+)|=[^\S\n]*\n")
 _GAP = rf"[\s{_INVISIBLE}]*+"
 _SYMBOL = f"[A-Za-z0-9_{_HYPHENS}{_LONG_DASHES}-]"
 _CODE = re.compile(
-    rf"(?<![\w.-]){PREFIX}\.{_GAP}(?:{_SYMBOL}{_GAP})++\.{_GAP}"
+    rf"(?<![\w.-]){PREFIX}\.{_GAP}(?>(?:{_SYMBOL}{_GAP})+)\.{_GAP}"
     rf"(?:{_SYMBOL}{_GAP}){{{SIGNATURE_CHARS - 1}}}{_SYMBOL}(?!\.?{_SYMBOL})"
 )
 # A payload begins with `{"`, which is `eyJ` or nearly so in base64.
