@@ -5,6 +5,7 @@ PYTHON ?= $(shell command -v python3.11 || command -v python3)
 BIN := .venv/bin
 INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check
 ARGS ?=
+QUICK ?= --quick
 # They are for one command, and not for what that runs: tests run `make demo`.
 unexport ARGS QUICK
 MAKEOVERRIDES =
@@ -12,7 +13,6 @@ MAKEOVERRIDES =
 unexport PYTHONDONTWRITEBYTECODE
 # Three run tests that take real time, which leave the processor to the others: they compute.
 WORKERS ?= -n 5
-QUICK ?= --quick
 
 .PHONY: demo test test-all test-compiled test-long test-tools check docs bench simulate simulate-engine model chaos wheels clean
 

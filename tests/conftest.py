@@ -2,6 +2,7 @@
 
 import inspect
 import os
+import random
 import signal
 import time
 import zlib
@@ -137,6 +138,7 @@ def pytest_runtest_setup(item):
     limit_s = item.config.getoption("long")
     if limit_s and item.get_closest_marker("long") and time.monotonic() > BEGUN_S + limit_s:
         pytest.skip("long, and no time is left today: make test-long")
+    random.seed(item.nodeid)  # The client draws its pauses: a test has the same ones in each run.
     computes = not workers.REAL_TIME.match(item.nodeid)
     if "PYTEST_XDIST_WORKER" in os.environ and computes and os.nice(0) < NICE:
         os.nice(NICE - os.nice(0))

@@ -159,6 +159,7 @@ def test_l6_a_silent_connection_is_closed(tmp_path, guarded, monkeypatch):
         return
     with stock_exposed() as exposed, intruder(exposed.port) as caller:
         wait_for(lambda: exposed.transport._unknownConnections)
+        exposed.tick(3)  # A new connection is writable once, and then it looks at its clock.
         monkeypatch.setattr(pysyncobj.tcp_connection, "monotonicTime", long_after(time.monotonic))
         exposed.tick(20)
         (kept,) = exposed.transport._unknownConnections

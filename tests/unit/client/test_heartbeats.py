@@ -192,7 +192,7 @@ def test_each_seat_of_a_call_has_its_own_fate():
         assert holds[0].tenure().ttl_s == 30.0
         assert [hold.id for hold in holds[:3]] == ["0", "1", "new"]
         assert [hold.server for hold in holds[:3]] == ["alpha", "beta", "beta"]
-        assert 1.0 <= due_in(world, holds[3]) <= 2.0
+        assert 1.0 <= due_in(world, holds[3]) + 0.02 <= 2.02  # That much time has passed.
         assert 0.4 <= due_in(world, holds[5]) <= 1.0
         assert holds[4].tenure().reason == "no_seats"
         assert [hold.url == world.beta.url for hold in holds[:3]] == [True] * 3
