@@ -400,7 +400,7 @@ class AuthorizationList(Struct):
     authorizations: list[AuthorizationView]
     truncated: bool
     as_of: dict[str, str | None]
-    total: int | None = None  # also of a truncated list, unless a server has an older release
+    total: int | UnsetType = UNSET  # also of a truncated list, unless a server has an older release
 
 
 class CodeView(Struct):

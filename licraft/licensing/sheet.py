@@ -35,7 +35,8 @@ _STARTS = "(^|[,;|:^~])"
 _FORMULA = """[ "']*[-+=@\u2212\uff0b\uff0d\uff1d\uff20\ufe62\ufe63\ufe66\ufe6b]"""
 _NUMBER = r"(?!'*[1-9]\d{0,10}$)'*[\d(.][\d .,:/%()eE+-]*$"
 _GUARD = re.compile(f"{_STARTS}(?={_FORMULA})|^(?={_NUMBER})")
-_GUARDED = re.compile(f"{_STARTS}'(?={_FORMULA})|^'(?={_NUMBER})")
+_GUARDED_FORMULA = re.compile(f"{_STARTS}'(?={_FORMULA})")
+_GUARDED_NUMBER = re.compile(f"^'(?={_NUMBER})")
 
 _DAYS = [
     form.replace("Y", year)
@@ -67,7 +68,7 @@ class Sheet:
         try:
             for row in islice(self._split(self._separator, strict=True), self._first, None):
                 number += 1
-                cells = [_GUARDED.sub(r"\1", c.strip()) if "'" in c else c.strip() for c in row]
+                cells = [_unguarded(c.strip()) if "'" in c else c.strip() for c in row]
                 if list(map(_heading, row)) != self._headings:
                     yield number, dict(zip(self._headings, cells, strict=False)), cells
         except csv.Error as fault:
@@ -147,3 +148,8 @@ def _cell(value: object) -> str:
         return "" if value is None else str(value)
     text = _GUARD.sub(r"\1'", "".join(c if c.isprintable() else " " for c in value))
     return text if re.fullmatch(r"[\w.-]*", text) else '"' + text.replace('"', '""') + '"'
+
+
+def _unguarded(cell: str) -> str:
+    """A text without its apostrophes; `0,-` is a number only without the one before its sign."""
+    return _GUARDED_NUMBER.sub("", _GUARDED_FORMULA.sub(r"\1", cell))

@@ -270,6 +270,7 @@ class FakeLicenseServer:
         server: str | None,
         search: str = "",
         limit: int = 0,
+        silent_s: int = 0,
     ) -> AuthorizationList | Problem:
         self.asked.append((feature, user, server))
         return AuthorizationList([], truncated=False, as_of={"alpha": None})

@@ -17,7 +17,13 @@ PARTS = {
     "integration/test_completion": "licraft/cli/main licraft/cli/common/",
     "integration/test_(pool_)?slurm": "licraft/cli/slurm config/slurm/",
     "integration/test_api_description": "licraft/api/ licraft/wire",
-    "unit/client/test_client_crowds|docs/test_embedding": "licraft/client/ docs/embedding",
+    "unit/client/test_(client_crowds|interrupt)|docs/test_embedding": "licraft/client/ docs/embed",
+    "integration/test_client_exec": "licraft/cli/exec licraft/cli/common/ licraft/client/",
+    "integration/test_pool_bad_input": "licraft/cli/run licraft/configuration/ licraft/machine/",
+    "integration/test_pool_offline": "licraft/offline/ licraft/cli/offline licraft/client/offline",
+    "unit/licensing/test_bad_licenses": "licraft/licensing/ licraft/texts licraft/yaml_text",
+    "unit/policies/test_imports": "licraft/policies/",
+    "scenario/test_(doubted|wall)_clocks": "licraft/core/rules/pool_clock licraft/server/log/",
 }
 """The beginnings of tests' names below `tests/`, and those of the files of their part."""
 

@@ -331,7 +331,7 @@ class Views:
                 name: None if part.as_of_s is None else iso(part.as_of_s)
                 for name, part in zip(names, parts, strict=True)
             },
-            total=len(lines) + sum(left_out) if all(n > 0 for n in left_out) else None,
+            total=len(lines) + sum(left_out) if all(n > 0 for n in left_out) else UNSET,
         )
 
     # -- license and audit -----------------------------------------------------------------

@@ -123,6 +123,7 @@ def test_a_damaged_register_names_the_cause_and_stays_as_it_is(register, key, pa
 @given(st.text("=+-@'\",;| 07.eA\uff1d", min_size=1).map(str.strip).filter(bool))
 @example("'=1")
 @example("'007")
+@example("0,-")
 def test_any_text_comes_back_and_no_separator_makes_a_formula_of_it(text):
     data = Sheet(empty_sheet(["a", "b"]), ["a"]).with_rows([{"a": text, "b": text}])
     assert [row for _, row, _ in Sheet(data, ["a"]).rows()] == [{"a": text, "b": text}]
