@@ -7,6 +7,7 @@ from collections.abc import Awaitable
 from dataclasses import asdict
 from datetime import date
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft import __version__
