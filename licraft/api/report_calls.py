@@ -54,6 +54,7 @@ FIELDS = {
     "FeatureNeed.licensed_steps": "The licensed seats in each step; null if the log does not tell",
     "FeatureNeed.wanted_steps": "The most seats that were wanted in each step",
     "FeatureNeed.enough_steps": "The seats for 99 % of the requests in each month; none for days",
+    "FeatureNeed.growth": "The seats by which demand grows in a year; 0 unless it does steadily",
     "DeniedDays.first": "The first day",
     "DeniedDays.last": "The last day",
     "DeniedDays.total": "How many requests were denied",

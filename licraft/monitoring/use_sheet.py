@@ -21,6 +21,7 @@ class FeatureNeed(Struct):
     licensed_steps: list[int | None]
     wanted_steps: list[int]
     enough_steps: list[int]
+    growth: int = 0
 
 
 class DeniedAsker(Struct):

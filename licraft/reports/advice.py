@@ -55,7 +55,7 @@ def purchase(
         said = f"{have}, and {busiest.enough:,} were wanted; {too_few} to say how many to buy"
         return None, said if lacking else ""
     said = f"{have}; {busiest.enough:,} would have been enough {busiest.when}: buy {lacking:,}"
-    more = _growth(months)
+    more = growth(months)
     if not more or busiest.enough + more <= licensed:
         return lacking, said if lacking else ""
     trend = (
@@ -64,7 +64,7 @@ def purchase(
     return lacking, f"{said}; {trend}" if lacking else f"{have}, enough so far; {trend}"
 
 
-def _growth(months: Sequence[Wanted]) -> int:
+def growth(months: Sequence[Wanted]) -> int:
     """The seats by which demand has grown in a year; 0 if it has not, or not steadily."""
     known = {at: one.enough for at, one in enumerate(months) if one.requests >= LEAST_REQUESTS}
     places, seats = list(known), list(known.values())

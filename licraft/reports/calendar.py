@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta, tzinfo
 
-from licraft.reports.advice import Wanted, busiest_of, purchase
+from licraft.reports.advice import Wanted, busiest_of, growth, purchase
 from licraft.reports.feature_use import HOUR_MS, Demand, FeatureUse
 from licraft.reports.licensed import History, mostly
 from licraft.reports.results import ENOUGH_FOR, FeatureUsage, Month, Share
@@ -91,6 +91,7 @@ class Calendar:
             self._by_month(feature, use, licensed),
             wanted,
             busiest_of(whole, months, whole_days).enough,
+            growth=growth(months),
         )
 
     def _wanted(self, use: FeatureUse, demand: Demand) -> tuple[Wanted, list[Wanted]]:

@@ -53,7 +53,7 @@ class FeatureUsage(Struct):
 
     `licensed` are the seats that the license grants today. The busiest month `needed` so many for
     99 % of its requests. With `buy` more there would have been enough, and `advice` says so; None
-    if too little is known.
+    if too little is known. `growth` has the seats by which demand grows in a year, if steadily.
     """
 
     feature: str
@@ -76,6 +76,7 @@ class FeatureUsage(Struct):
     months: list[Month] = []
     wanted_days: list[int] = []
     needed: int = 0
+    growth: int = 0
 
 
 def told_apart(features: Iterable[FeatureUsage]) -> dict[str, Callable[[FeatureUsage], float]]:

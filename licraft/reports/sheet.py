@@ -66,6 +66,7 @@ class Sheet:
             licensed_steps=licensed,
             wanted_steps=wanted,
             enough_steps=enough,
+            growth=use.growth,
         )
 
     def _had_time(self, history: History) -> bool:

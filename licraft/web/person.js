@@ -119,8 +119,8 @@ function Guess({ feature, queue, seats }) {
   return html`<span aria-live="off">${brief && `${brief}. `}${note}</span>`;
 }
 
-/** On a phone the open feature lies below the window. */
-const toHolders = () => setTimeout(() => document.querySelector(".features .open")?.scrollIntoView(), 100);
+/** On a phone the holders of the open feature lie below the window. */
+const toHolders = () => setTimeout(() => document.querySelector(".features .open .holders")?.scrollIntoView(), 100);
 
 /** Whom to ask about a feature: its holders if it is `full`, and the administrator's contact. */
 function Help({ feature, full = false }) {

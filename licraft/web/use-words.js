@@ -3,6 +3,7 @@
 import { count, day, figure, listed } from "./words.js";
 
 const LEAST_DAYS = 7;
+const TREND_MONTHS = 6;
 const DAY_MS = 86_400_000;
 /** The headline names so many features, if their names together are no longer than this. */
 const NAMED = 3;
@@ -68,6 +69,18 @@ export function headline(sheet, features) {
     return { rest: "Less than a week is known: too little to say how many seats are enough." };
   }
   return { rest: `Nothing to buy. ${rest}`.trim() };
+}
+
+/** The seats for next year; empty if too few months are shown to tell. */
+export function outlook(sheet, features) {
+  if (sheet.steps.length < TREND_MONTHS || byDay(sheet)) return "";
+  const next = (use) => use.enough + use.growth;
+  const growing = features.filter((use) => use.growth && use.licensed !== null);
+  const short = growing.filter((use) => next(use) > use.licensed);
+  if (!short.length) return "No feature grows steadily beyond its seats.";
+  const others = features.length > short.length ? " No other feature grows beyond its seats." : "";
+  const more = some(short, (use) => `${figure(next(use) - use.licensed)} more`);
+  return `If demand grows as it did, you need ${more} than today.${others}`;
 }
 
 /** `5 more cad and 2 more sim`; of many the first ones. */

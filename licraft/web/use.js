@@ -8,7 +8,7 @@ import { pool } from "./state.js";
 import { Chart } from "./use-chart.js";
 import { useReport } from "./use-report.js";
 import { Denials, Features } from "./use-tables.js";
-import { byUrgency, days, headline, isShort } from "./use-words.js";
+import { byUrgency, days, headline, isShort, outlook } from "./use-words.js";
 import { count, dated, sentence } from "./words.js";
 
 const SPANS = { yesterday: "Yesterday", "7d": "7 days", "30d": "30 days", "12m": "12 months", "18m": "18 months" };
@@ -36,7 +36,7 @@ export function Use() {
       <h1 aria-live="polite">${bad && html`<span class="bad">${bad}</span> `}${rest}</h1>
       ${
         sheet
-          ? html`<${About} sheet=${sheet} />`
+          ? html`<${NextYear} sheet=${sheet} features=${features} /><${About} sheet=${sheet} />`
           : html`<${Meanwhile} ...${state} again=${() => setAttempt(attempt + 1)} />`
       }
     </div>
@@ -127,6 +127,13 @@ function Meanwhile({ counting, fault, passes, again }) {
   return html`<p>
     ${why}. ${passes ? "Trying again." : fault.status >= 500 && html`<button onClick=${again}>Try again</button>`}
   </p>`;
+}
+
+function NextYear({ sheet, features }) {
+  const said = outlook(sheet, features);
+  if (said) return html`<p><b>Next year:</b> ${said}</p>`;
+  const year = address({ ...view.value, span: "12m", first: "", last: "" });
+  return view.value.span !== "12m" && html`<p class="unprinted"><a href=${year}>How many seats next year?</a></p>`;
 }
 
 function About({ sheet }) {

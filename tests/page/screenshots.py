@@ -30,7 +30,7 @@ HOURS = 8
 STEP_S = 600
 
 SIZES: dict[str, dict[str, Any]] = {
-    "page-desk": {"viewport": {"width": 1180, "height": 860}},
+    "page-desk": {"viewport": {"width": 1180, "height": 810}},
     "page-dark": {"viewport": {"width": 1180, "height": 620}, "color_scheme": "dark"},
     "page-phone": {"viewport": {"width": 360, "height": 740}},
 }

@@ -97,6 +97,9 @@ def test_the_boss_gets_an_answer_and_hands_it_on(look):
     says(page, ADVICE)
     page.get_by_role("link", name="12 months").press("Enter")
     chart = page.get_by_role("img", name="cad, by month")
+    page.get_by_text(
+        re.compile(r"Next year: .* you need 1\d more cad than today. No other")
+    ).wait_for()
     assert re.search(r"Jan\s*20\d\d", chart.text_content())
     assert chart.locator(".scale").all_text_contents() == ["0", "5", "10", "15", "20", "25"]
     assert [row[:4] + row[5:] for row in rows(page, "Features", 3)] == [

@@ -1,7 +1,7 @@
 """The notices of a server that is no part of a working pool: no leader can tell of it.
 
 Of the servers that still hear each other only the first tells. Nothing can be committed, so it
-alone knows what it has told: after a restart it tells lasting trouble again, and not its end.
+alone knows its messages: after a restart it tells lasting trouble again, and not its end.
 """
 
 from __future__ import annotations
