@@ -1,5 +1,6 @@
 """How tests are run: the long ones, those in virtual time, and which run beside each other."""
 
+import gc
 import inspect
 import os
 import random
@@ -122,6 +123,12 @@ def pytest_collection_modifyitems(config, items):
     long.sort(key=lambda item: zlib.crc32(item.nodeid.encode()))
     first = len(long) * (date.today().toordinal() % DAYS) // DAYS
     items += long[first:] + long[:first]
+
+
+def pytest_collection_finish():
+    """Keep the tests from the collector: its pauses would hold up relays and fakes in threads."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.hookimpl(optionalhook=True)

@@ -16,6 +16,8 @@ _DEMOS = ("tests/docs/", "tests/unit/cli/test_cli_demo")
 """They need the ports of a demo, so one worker runs them all."""
 _FIRST = (*_DEMOS, "tests/page/", "tests/integration/test_processes", "tests/conformance/")
 """They take longest."""
+_LAST = "tests/integration/test_engine"
+"""Half a second's delay is an election there, so they run when the others have calmed down."""
 
 
 def units(tests: list[str]) -> dict[str, str]:
@@ -58,7 +60,7 @@ def scheduler(config, log):
             files = {}
             for unit in filter(REAL_TIME.match, self.workqueue):
                 files.setdefault(unit.split("::")[0], unit)
-            return sorted(files.values(), key=lambda unit: not unit.startswith(_FIRST))
+            return sorted(files.values(), key=lambda u: u.startswith(_LAST) - u.startswith(_FIRST))
 
     config.option.loadscopereorder = False
     return Scheduler(config, log)
