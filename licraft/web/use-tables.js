@@ -3,7 +3,7 @@
 import { address, adjust, view } from "./address.js";
 import { saveFile, saveJson } from "./files.js";
 import { html, useState } from "./library.js";
-import { byDay, days, verdict, why } from "./use-words.js";
+import { byDay, days, looksAhead, verdict, why } from "./use-words.js";
 import { count, day, figure } from "./words.js";
 
 /** So many rows are shown at first, and fit on the sheet: more denials if it has no chart. */
@@ -39,6 +39,7 @@ export function Features({ sheet, features, chosen, onChoose }) {
     numbers("Enough", "enough"),
     numbers("Denied", "denied", "wide"),
     { title: "Advice", field: "", kind: "verdict", cell: advice },
+    ...(looksAhead(sheet) ? [numbers("Next year", "next", "wide")] : []),
   ];
   return html`<${Listed}
     title="Features"

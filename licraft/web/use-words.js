@@ -71,15 +71,19 @@ export function headline(sheet, features) {
   return { rest: `Nothing to buy. ${rest}`.trim() };
 }
 
+/** Whether a report has the months for an outlook. */
+export const looksAhead = (sheet) => sheet.steps.length >= TREND_MONTHS && !byDay(sheet);
+
+export const nextYear = (use) => use.enough + use.growth;
+
 /** The seats for next year; empty if too few months are shown to tell. */
 export function outlook(sheet, features) {
-  if (sheet.steps.length < TREND_MONTHS || byDay(sheet)) return "";
-  const next = (use) => use.enough + use.growth;
+  if (!looksAhead(sheet)) return "";
   const growing = features.filter((use) => use.growth && use.licensed !== null);
-  const short = growing.filter((use) => next(use) > use.licensed);
+  const short = growing.filter((use) => nextYear(use) > use.licensed);
   if (!short.length) return "No feature grows steadily beyond its seats.";
   const others = features.length > short.length ? " No other feature grows beyond its seats." : "";
-  const more = some(short, (use) => `${figure(next(use) - use.licensed)} more`);
+  const more = some(short, (use) => `${figure(nextYear(use) - use.licensed)} more`);
   return `If demand grows as it did, you need ${more} than today.${others}`;
 }
 

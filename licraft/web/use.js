@@ -4,12 +4,12 @@ import { address, adjust, view } from "./address.js";
 import { Refused } from "./api.js";
 import { html, useEffect, useMemo, useRef, useState } from "./library.js";
 import { askForToken } from "./signin.js";
-import { pool } from "./state.js";
+import { features as licensed, pool } from "./state.js";
 import { Chart } from "./use-chart.js";
 import { useReport } from "./use-report.js";
 import { Denials, Features } from "./use-tables.js";
-import { byUrgency, days, headline, isShort, outlook } from "./use-words.js";
-import { count, dated, sentence } from "./words.js";
+import { byUrgency, days, headline, isShort, nextYear, outlook } from "./use-words.js";
+import { count, dated, day, listed, sentence } from "./words.js";
 
 const SPANS = { yesterday: "Yesterday", "7d": "7 days", "30d": "30 days", "12m": "12 months", "18m": "18 months" };
 /** More lines about the usage log would not fit on the sheet. */
@@ -21,13 +21,15 @@ await new Promise((done) => {
   document.head.append(Object.assign(document.createElement("link"), link));
 });
 
+const withNext = (use) => ({ ...use, next: nextYear(use) });
+
 export function Use() {
   const { first, last, span = "30d" } = view.value;
   const query = first || last ? { ...(first && { from: first }), ...(last && { to: last }) } : { span };
   const [attempt, setAttempt] = useState(0);
   const state = useReport(query, attempt);
   const { sheet } = state;
-  const features = useMemo(() => sheet?.features.toSorted(byUrgency), [sheet]);
+  const features = useMemo(() => sheet?.features.map(withNext).toSorted(byUrgency), [sheet]);
   const { bad, rest } = sheet ? headline(sheet, features) : { rest: excuse(state) };
   return html`<section class="use">
     <${Tools} span=${query.span} shown=${sheet ?? { first, last }} ready=${Boolean(sheet)} />
@@ -131,7 +133,10 @@ function Meanwhile({ counting, fault, passes, again }) {
 
 function NextYear({ sheet, features }) {
   const said = outlook(sheet, features);
-  if (said) return html`<p><b>Next year:</b> ${said}</p>`;
+  const ending = licensed.value.filter(({ expires_in_days: left }) => left !== null && left <= 365);
+  const ends = ending.map(({ feature, expires }) => `${feature} (${day(expires)})`);
+  const renew = ends.length > 0 && ` To be renewed: ${listed(ends, 2)}.`;
+  if (said) return html`<p><b>Next year:</b> ${said}${renew}</p>`;
   const year = address({ ...view.value, span: "12m", first: "", last: "" });
   return view.value.span !== "12m" && html`<p class="unprinted"><a href=${year}>How many seats next year?</a></p>`;
 }

@@ -5,6 +5,7 @@ import json
 import re
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 from support.invented_year import FORMULA, SEATS, server_with, today, year
@@ -103,10 +104,11 @@ def test_the_boss_gets_an_answer_and_hands_it_on(look):
     assert re.search(r"Jan\s*20\d\d", chart.text_content())
     assert chart.locator(".scale").all_text_contents() == ["0", "5", "10", "15", "20", "25"]
     assert [row[:4] + row[5:] for row in rows(page, "Features", 3)] == [
-        ["cad", "20", "25", "25", "buy 5"],
-        ["mesh", "40", "27", "27", "13 idle"],
-        ["sim", "6", "6", "6", "enough"],
+        ["cad", "20", "25", "25", "buy 5", ANY],
+        ["mesh", "40", "27", "27", "13 idle", "27"],
+        ["sim", "6", "6", "6", "enough", "6"],
     ]
+    assert 32 <= int(rows(page, "Features", 3)[0][-1]) <= 36  # One more each 42 days.
     page.get_by_role("button", name="Paid for").press("Enter")
     page.get_by_role("link", name="mesh").press("Enter")
     expect(page.get_by_role("heading", name="mesh", exact=True)).to_be_focused(timeout=COUNTED_MS)
