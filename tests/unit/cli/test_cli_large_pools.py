@@ -107,6 +107,8 @@ class Client:
 def client(monkeypatch: pytest.MonkeyPatch) -> Client:
     client = Client()
     monkeypatch.setattr(PoolOptions, "client", lambda pool: client)
+    # Else `status` first asks the port of a demo, and one may run beside this test.
+    monkeypatch.setattr("licraft.cli.status.view", lambda *_: None)
     return client
 
 

@@ -131,7 +131,8 @@ def test_help_names_every_command():
         ["license", "install", "/nonexistent"],
     ],
 )
-def test_wrong_usage_is_one_line_and_exit_status_2(arguments):
+def test_wrong_usage_is_one_line_and_exit_status_2(arguments, monkeypatch):
+    monkeypatch.setattr("licraft.cli.status.view", lambda *_: None)  # A demo may run beside this.
     result = CliRunner().invoke(cli, arguments)
     assert result.exit_code == 2
     assert result.stdout == ""
