@@ -100,7 +100,9 @@ class Reader:
         """`notes` is a folder for what commands print, which the page does not see."""
         self._page, self._notes = page, notes
         self.mark = mark_of(notes)
-        given = {name: text for name, text in os.environ.items() if not name.startswith("LICRAFT_")}
+        # Pages are followed in threads, while pytest sets and removes PYTEST_CURRENT_TEST.
+        left_out = ("LICRAFT_", "PYTEST_CURRENT_TEST")
+        given = {name: os.environ[name] for name in os.environ if not name.startswith(left_out)}
         self._environ = given | {
             "PATH": f"{Path(sys.executable).parent}:{hosts.put_on_path(notes / 'commands')}",
             hosts.PLACE: str(notes / "hosts"),
