@@ -22,9 +22,7 @@ _PAGE = "index.html"
 _DIGEST = b"{digest}"
 """The placeholder in the page for the digest of its files."""
 _MODULES = b"{modules}"
-"""The placeholder for the modules, which are all loaded at once: they import each other."""
-_LATER = ("vendor/uplot", "use.js", "use-")
-"""These are loaded when a plot, or the view "Use", is looked at."""
+"""The placeholder for the modules. All are loaded at once: later, this server may be down."""
 
 _MEDIA = {
     ".html": b"text/html; charset=utf-8",
@@ -71,7 +69,7 @@ class _Files:
         modules = "\n".join(
             f'<link rel="modulepreload" href="web/{self.digest}/{name}">'
             for name in bodies
-            if name.endswith(".js") and not name.startswith(_LATER)
+            if name.endswith(".js")
         )
         page = bodies[_PAGE].replace(_MODULES, modules.encode())
         page = page.replace(_DIGEST, self.digest.encode())

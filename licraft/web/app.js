@@ -12,7 +12,7 @@ import { Features } from "./features.js";
 import { Found, Hints, Silent } from "./found.js";
 import { Header, poolName } from "./header.js";
 import { headline } from "./headline.js";
-import { effect, html, printable, render, signal } from "./library.js";
+import { effect, html, printable, render } from "./library.js";
 import { Log } from "./log.js";
 import { Policy } from "./policy.js";
 import { Say } from "./say.js";
@@ -22,6 +22,7 @@ import { Settings } from "./settings.js";
 import { askForToken, SignIn } from "./signin.js";
 import { asOf, begin, pool, silentSince } from "./state.js";
 import { follow } from "./stream.js";
+import { Use } from "./use.js";
 
 const SEARCHED = 2;
 
@@ -33,21 +34,6 @@ function Now() {
     ${searches && html`<${Hints} />`}
     <${Features} />
     <div class="below" tabindex="-1"><${Servers} /><${Events} /></div>`;
-}
-
-/** The view "Use", which is loaded when it is first looked at. */
-const loaded = signal(null);
-
-function Use() {
-  if (loaded.value) return html`<${loaded.value.Use} />`;
-  import("./use.js").then(
-    (module) => (loaded.value = module),
-    () =>
-      (loaded.value = {
-        Use: () => html`<p class="nothing">This view could not be loaded: reload the page.</p>`,
-      }),
-  );
-  return null;
 }
 
 /** Each view, and whether this role may see it. */

@@ -5,6 +5,7 @@ import { useAsked } from "./asked.js";
 import { Cards } from "./cards.js";
 import { Change, open } from "./dialog.js";
 import { html } from "./library.js";
+import { feature as named, wanted } from "./state.js";
 import { Who } from "./who.js";
 import { moment } from "./words.js";
 
@@ -29,6 +30,10 @@ export const Asks = ({ title, all }) =>
     </div>`}
   />`;
 
+/** The user whose answer has led to the holders: most likely that is the one who asks. */
+let likelyAsker = "";
+export const expectAskBy = (user = "") => (likelyAsker = user);
+
 export function askForSeat({ id, client, feature }) {
   const who = client.user || "this program";
   const act = async ({ by, note }) => {
@@ -39,9 +44,10 @@ export function askForSeat({ id, client, feature }) {
   };
   open(
     () => html`<${Change} title=${`Ask ${who} for a seat of ${feature}`} does="Ask" act=${act} anybody>
-      <label>Your name<input name="by" maxlength="64" required defaultValue=${myName()} autofocus /></label>
+      <label>Your name<input name="by" maxlength="64" required defaultValue=${myName() || likelyAsker} autofocus /></label>
       <label>A note, if you like<input name="note" maxlength="200" placeholder="only until 11, please" /></label>
       <p class="soft">This page shows it, and so does ${client.app || "the program"} if it can.</p>
+      ${wanted(named(feature).value) > 0 && html`<p class="wait">A seat that comes back goes to the first in the queue.</p>`}
     <//>`,
   );
 }

@@ -58,7 +58,7 @@ export function Header() {
     <${Live} />
     ${wall && html`<a class="soft small leave" href=${address({ ...view.value, wall: "" })}>Leave the wall view</a>`}
     ${!wall && signed && name && html`<small>${name}${role.value === READER && ", reads"}</small>`}
-    ${!wall && !mayChange() && html`<button onClick=${askForToken}>${signed ? "Another token" : "Sign in"}</button>`}
+    ${!wall && !mayChange() && !(signed && name) && html`<button onClick=${askForToken}>${signed ? "Another token" : "Sign in"}</button>`}
     ${!wall && signed && html`<button onClick=${signOut}>Sign out</button>`}
     <${Warning} />
   </header>`;

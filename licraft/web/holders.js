@@ -95,6 +95,7 @@ export function Holders({ asked, label, none, feature = "", onlySilent = false, 
   const first = `The first ${figure(found.authorizations.length)}`;
   return html`${byMachine && html`<${Machines} rows=${rows} />`}<${Table}
       label=${label}
+      kind="held"
       columns=${all}
       rows=${rows}
       sort=${view.value.by || "since"}
@@ -111,7 +112,7 @@ export function Holders({ asked, label, none, feature = "", onlySilent = false, 
 function columns(asOf, withFeature) {
   const text = (title, field, kind = "") => ({
     title,
-    kind: `text ${kind}`,
+    kind: `text ${field} ${kind}`,
     value: (one) => one.client[field] ?? "",
     cell: ({ client }) =>
       field === "app"
@@ -123,7 +124,7 @@ function columns(asOf, withFeature) {
     seesNames() && text("Machine", "host"),
     withFeature && {
       title: "Feature",
-      kind: "text",
+      kind: "text of",
       value: (one) => one.feature,
       cell: ({ feature }) => html`<a href=${address({ feature })} title=${feature}>${feature}</a>`,
     },

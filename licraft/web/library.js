@@ -4,6 +4,7 @@ import { h, render } from "./vendor/preact-11.3.0.js";
 import htm from "./vendor/htm-3.1.1.js";
 
 export { render };
+export { default as UPlot } from "./vendor/uplot-1.6.32.js";
 export { useEffect, useMemo, useRef, useState } from "./vendor/preact-hooks-11.3.0.js";
 export { batch, computed, effect, signal } from "./vendor/signals-2.11.4.js";
 
@@ -28,6 +29,3 @@ function element(type, props, ...children) {
 
 /** Makes elements of a template. What stands in `${}` is text, whatever it holds. */
 export const html = htm.bind(element);
-
-/** The library that draws plots, loaded when the first one is looked at. */
-export const plotting = () => import("./vendor/uplot-1.6.32.js").then((module) => module.default);

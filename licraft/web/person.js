@@ -3,6 +3,7 @@
 import { address } from "./address.js";
 import { mayChange } from "./api.js";
 import { Unread, useAsked } from "./asked.js";
+import { expectAskBy } from "./asks.js";
 import { age } from "./clock.js";
 import { contactOf, Linked } from "./contact.js";
 import { reasonOf } from "./denied.js";
@@ -40,7 +41,7 @@ export function Person({ field, name, known, atLeast }) {
       (one) => html`<p key=${one.id + one.feature}>
         ${who} is ${ordinal(one.place)} in the queue for <${Link} feature=${one.feature} />, and has waited${" "}
         <span aria-live="off">${span(age(one.since))}</span>. <${When} feature=${one.feature} place=${one.place} />${" "}
-        <${Help} feature=${one.feature} full />
+        <${Help} feature=${one.feature} user=${one.client.user} full />
       </p>`,
     )}
     ${denied.slice(0, TOLD).map(
@@ -104,7 +105,7 @@ function Check({ feature, client: { user, host }, seats, before }) {
     ${why === before ? "That is still so." : `${before ? `Now: ${why}` : `No. ${sentence(why)}`}.`}
     ${full && place > 0 && ` A program that waits would be ${ordinal(place)} in the queue.`}
     ${full && place > 0 && html` <${When} feature=${feature} place=${place - 1} more=${seats} />`}${" "}
-    ${!(reason === "excluded" && NAMES_CONTACT.test(why.split("”: ")[1] ?? "")) && html`<${Help} feature=${feature} full=${full} />`}
+    ${!(reason === "excluded" && NAMES_CONTACT.test(why.split("”: ")[1] ?? "")) && html`<${Help} feature=${feature} user=${user} full=${full} />`}
   </p>`;
 }
 
@@ -119,13 +120,16 @@ function Guess({ feature, queue, seats }) {
   return html`<span aria-live="off">${brief && `${brief}. `}${note}</span>`;
 }
 
-/** On a phone the holders of the open feature lie below the window. */
-const toHolders = () => setTimeout(() => document.querySelector(".features .open .holders")?.scrollIntoView(), 100);
+function toHolders(user) {
+  expectAskBy(user);
+  // On a phone the holders of the open feature lie below the window.
+  setTimeout(() => document.querySelector(".features .open .holders")?.scrollIntoView(), 100);
+}
 
 /** Whom to ask about a feature: its holders if it is `full`, and the administrator's contact. */
-function Help({ feature, full = false }) {
+function Help({ feature, user, full = false }) {
   const contact = contactOf(feature);
-  const holders = html`<a href=${address({ feature })} onClick=${toHolders}>a colleague who has a seat</a>`;
+  const holders = html`<a href=${address({ feature })} onClick=${() => toHolders(user)}>a colleague who has a seat</a>`;
   if (!contact) return full ? html`Ask ${holders}.` : "Ask the administrator of your licenses.";
   return html`Ask ${full && html`${holders}, or `}<${Linked} text=${contact} />.`;
 }

@@ -1,7 +1,7 @@
 // The use of one feature in the last hours, with a scale and a value under the pointer.
 
 import { now } from "./clock.js";
-import { html, plotting, useEffect, useRef } from "./library.js";
+import { html, UPlot, useEffect, useRef } from "./library.js";
 import { feature, past, pool, wanted } from "./state.js";
 import { moment } from "./words.js";
 
@@ -26,18 +26,11 @@ function Drawn({ name, told }) {
   const place = useRef(null);
   useEffect(() => {
     let plot;
-    let over = false;
-    const draw = async () => {
-      const UPlot = await plotting();
-      if (over) return;
+    const draw = () => {
       plot?.destroy();
       place.current.replaceChildren();
       const data = series(told, name);
-      plot = new UPlot(
-        options(UPlot, place.current.clientWidth, data[0].length - 1),
-        data,
-        place.current,
-      );
+      plot = new UPlot(options(place.current.clientWidth, data[0].length - 1), data, place.current);
     };
     draw();
     const dark = matchMedia("(prefers-color-scheme: dark)");
@@ -47,7 +40,6 @@ function Drawn({ name, told }) {
     dark.addEventListener("change", draw);
     resized.observe(place.current);
     return () => {
-      over = true;
       dark.removeEventListener("change", draw);
       resized.disconnect();
       plot?.destroy();
@@ -73,7 +65,7 @@ function series(told, name) {
 }
 
 /** The legend has the values under the pointer, or else the latest ones. */
-function options(UPlot, width, latest) {
+function options(width, latest) {
   const axis = {
     stroke: color("--soft"),
     grid: { stroke: color("--line"), width: 1 },

@@ -16,9 +16,9 @@ const compare = (a, b) => (typeof a === "number" ? a - b : collator.compare(a, b
 /**
  * A column has a `title` and a `cell`, maybe a `kind` (its class) and a `value` to sort by. `sort` is a
  * title in lower case, with a minus before it for the other way round. A `whole` table has all
- * rows drawn, so they may differ in height.
+ * rows drawn, so they may differ in height. The `kind` of the table is its class.
  */
-export function Table({ label, columns, rows, sort, onSort, whole = false }) {
+export function Table({ label, kind, columns, rows, sort, onSort, whole = false }) {
   const [step, setStep] = useState(0);
   const [height, setHeight] = useState(innerHeight);
   const list = useRef(null);
@@ -45,7 +45,7 @@ export function Table({ label, columns, rows, sort, onSort, whole = false }) {
     aria-label=${label}
     onScroll=${({ target }) => setStep(Math.floor(target.scrollTop / ROW_PX / STEP))}
   >
-    <table aria-rowcount=${rows.length + 1}>
+    <table class=${kind} aria-rowcount=${rows.length + 1}>
       <thead>
         <tr aria-rowindex="1">
           ${columns.map((column) => html`<${Head} column=${column} sort=${sort} onSort=${onSort} />`)}

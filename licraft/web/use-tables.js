@@ -35,11 +35,11 @@ export function Features({ sheet, features, chosen, onChoose }) {
   const columns = [
     { title: "Feature", field: "feature", kind: "what", cell: (use) => (chosen ? link(use) : use.feature) },
     numbers("Paid for", "licensed"),
-    numbers("Wanted", "wanted"),
+    numbers("Wanted", "wanted", looksAhead(sheet) ? "wide" : ""),
     numbers("Enough", "enough"),
     numbers("Denied", "denied", "wide"),
+    ...(looksAhead(sheet) ? [numbers("Next year", "next")] : []),
     { title: "Advice", field: "", kind: "verdict", cell: advice },
-    ...(looksAhead(sheet) ? [numbers("Next year", "next", "wide")] : []),
   ];
   return html`<${Listed}
     title="Features"
@@ -54,7 +54,7 @@ export function Features({ sheet, features, chosen, onChoose }) {
     <b>Paid for</b>: licensed today. <b>Wanted</b>: the most seats in use, waited for or denied at one
     time; a wait counts when it is over. <b>Enough</b>: would have served ${"99\u00a0%"} of the requests at once${
       byDay(sheet) && sheet.steps.length <= 31 ? "" : ", in the busiest month"
-    }. <b>Idle</b>: never used, not even at the peak.
+    }. ${looksAhead(sheet) && html`<b>Next year</b>: enough, with a year's steady growth. `}<b>Idle</b>: never used, not even at the peak.
   <//>`;
 }
 

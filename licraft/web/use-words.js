@@ -45,7 +45,7 @@ export const byUrgency = (a, b) =>
 /** The advice on a feature in a few words, and its `kind`, which is a class. */
 export function verdict(use) {
   if (use.licensed === null) return { kind: "soft", text: "not licensed" };
-  if (use.buy) return { kind: "bad", text: `buy ${figure(use.buy)}` };
+  if (use.buy) return { kind: "bad", text: `buy ${figure(use.buy)}${use.growth ? " now" : ""}` };
   if (lacking(use)) return { kind: "bad", text: `${figure(lacking(use))} lacked` };
   if (use.idle) return { kind: "wait", text: `${figure(use.idle)} idle` };
   return { kind: "soft", text: use.wanted ? "enough" : "not used" };
@@ -57,9 +57,16 @@ export function headline(sheet, features) {
   if (isShort(sheet)) return denials(sheet.denials);
   const toBuy = features.filter((use) => use.buy);
   const short = features.filter(lacking);
-  const idle = features.filter((use) => use.idle && !use.buy && !lacking(use));
+  const toPlan = looksAhead(sheet) ? features.filter(ahead) : [];
+  const idle = features.filter((use) => use.idle && !use.buy && !lacking(use) && !toPlan.includes(use));
   const verb = idle.length === 1 && idle[0].idle === 1 ? "is" : "are";
   const rest = idle.length ? `${some(idle, (use) => figure(use.idle))} ${verb} idle.` : "";
+  if (toPlan.some((use) => use.growth)) {
+    const bad = `For next year, buy ${some(toPlan, (use) => `${figure(ahead(use))} more`)}.`;
+    const seats = toBuy.reduce((sum, use) => sum + use.buy, 0);
+    const now = `${seats ? figure(seats) : "None"} of them ${seats > 1 ? "are" : "is"} needed now.`;
+    return { bad, rest: `${now} ${rest}`.trim() };
+  }
   if (toBuy.length) return { bad: `Buy ${some(toBuy, (use) => `${figure(use.buy)} more`)}.`, rest };
   if (short.length) {
     const bad = `People wanted ${some(short, (use) => `${figure(lacking(use))} more`)}.`;
@@ -74,17 +81,17 @@ export function headline(sheet, features) {
 /** Whether a report has the months for an outlook. */
 export const looksAhead = (sheet) => sheet.steps.length >= TREND_MONTHS && !byDay(sheet);
 
-export const nextYear = (use) => use.enough + use.growth;
+/** The seats for next year; null if too little is known. */
+export const nextYear = (use) => (use.buy === null || use.licensed === null ? null : use.enough + use.growth);
+
+/** The seats to buy for next year, with those that are needed now. */
+const ahead = (use) => Math.max(0, nextYear(use) - use.licensed);
 
 /** The seats for next year; empty if too few months are shown to tell. */
 export function outlook(sheet, features) {
-  if (!looksAhead(sheet)) return "";
-  const growing = features.filter((use) => use.growth && use.licensed !== null);
-  const short = growing.filter((use) => nextYear(use) > use.licensed);
-  if (!short.length) return "No feature grows steadily beyond its seats.";
-  const others = features.length > short.length ? " No other feature grows beyond its seats." : "";
-  const more = some(short, (use) => `${figure(nextYear(use) - use.licensed)} more`);
-  return `If demand grows as it did, you need ${more} than today.${others}`;
+  const known = features.filter((use) => nextYear(use) !== null);
+  if (!looksAhead(sheet) || !known.length) return "";
+  return `If demand goes on as it did, you need ${some(known, (use) => figure(nextYear(use)))} in all.`;
 }
 
 /** `5 more cad and 2 more sim`; of many the first ones. */

@@ -14,12 +14,8 @@ import { count, dated, day, listed, sentence } from "./words.js";
 const SPANS = { yesterday: "Yesterday", "7d": "7 days", "30d": "30 days", "12m": "12 months", "18m": "18 months" };
 /** More lines about the usage log would not fit on the sheet. */
 const NOTES = 3;
-
-await new Promise((done) => {
-  const href = new URL("use.css", import.meta.url);
-  const link = { rel: "stylesheet", href, onload: done, onerror: done };
-  document.head.append(Object.assign(document.createElement("link"), link));
-});
+/** A headline of more characters would fill the screen of a phone. */
+const LENGTHY = 100;
 
 const withNext = (use) => ({ ...use, next: nextYear(use) });
 
@@ -35,7 +31,7 @@ export function Use() {
     <${Tools} span=${query.span} shown=${sheet ?? { first, last }} ready=${Boolean(sheet)} />
     <div class="use-say">
       <p class="printed"><b>${pool.value.shown_as || pool.value.pool}</b>: use of licenses</p>
-      <h1 aria-live="polite">${bad && html`<span class="bad">${bad}</span> `}${rest}</h1>
+      <h1 aria-live="polite" class=${`${bad}${rest}`.length > LENGTHY && "lengthy"}>${bad && html`<span class="bad">${bad}</span> `}${rest}</h1>
       ${
         sheet
           ? html`<${NextYear} sheet=${sheet} features=${features} /><${About} sheet=${sheet} />`

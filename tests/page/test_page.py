@@ -137,7 +137,7 @@ def test_people_are_found_whatever_they_hold(look):
     expect(found).to_contain_text("eve")
 
 
-def test_the_last_hours_are_drawn(look, pool):
+def test_the_last_hours_are_drawn_and_no_part_is_fetched_late(look, pool):
     steps = {"in_use": [1, 2, 4], "in_service": [30] * 3, "waiting": [0, 1, 0], "denied": [0, 0, 1]}
     times = {"begin": "2026-11-21T11:30:00Z", "end": "2026-11-21T12:00:00Z", "step_s": 600}
     page = look("#/", at="beta")
@@ -146,9 +146,12 @@ def test_the_last_hours_are_drawn(look, pool):
     )
     page.reload()
     expect(row(page, "sim").get_by_role("img", name="at most 4 in use")).to_be_visible()
+    page.route("**/web/**", lambda route: route.abort())  # As when the page's own server is down.
     page.get_by_role("button", name="sim", exact=True).click()
     expect(page.locator(".plot canvas")).to_be_visible()
     expect(page.locator(".plot")).to_contain_text("in service30")
+    page.get_by_role("link", name="Use", exact=True).click()
+    expect(page.get_by_role("link", name="12 months")).to_have_css("border-radius", "7px")
 
 
 def test_odd_names_are_only_names(look):

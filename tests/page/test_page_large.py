@@ -144,4 +144,7 @@ def test_on_a_phone_a_long_table_has_whole_names_below_their_headings(look):
     )
     lefts = "all => all.map(one => one.getBoundingClientRect().left)"
     assert cells.evaluate_all(lefts) == pytest.approx(heads.evaluate_all(lefts), abs=1)
-    assert cells.first.evaluate("cell => cell.scrollWidth <= cell.clientWidth")
+    fits = "box => box.scrollWidth <= box.clientWidth"
+    assert cells.first.evaluate(fits)
+    assert page.get_by_role("region", name="Who has seats").evaluate(fits)
+    expect(page.get_by_role("button", name="Take back from user00000")).to_be_in_viewport(ratio=1)

@@ -171,8 +171,10 @@ def test_laptops_and_servers_are_found(look, pool):
 
 
 def test_a_colleague_asks_for_a_seat_and_the_holder_sees_it(look, pool):
-    page = look("#/feature/cad", token=pool.client)
+    page = look("#/?find=eve", token=pool.client)
+    page.get_by_role("link", name="a colleague who has a seat").click()
     press(page, "Ask bob for the seat")
+    expect(page.get_by_label("Your name")).to_have_value("eve")
     page.get_by_label("Your name").fill("yuri")
     page.get_by_label("A note").fill(ODD)
     press(page, "Ask")

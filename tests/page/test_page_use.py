@@ -10,6 +10,7 @@ from unittest.mock import ANY
 import pytest
 from support.invented_year import FORMULA, SEATS, server_with, today, year
 
+from licraft.licensing.codes import make_code
 from page.browser import chromium, missing
 
 if reason := missing():
@@ -89,26 +90,20 @@ def violations(page):
 
 def test_the_boss_gets_an_answer_and_hands_it_on(look):
     page = look("#/")
-    page.get_by_role("link", name="Use", exact=True).wait_for()
-    loaded = (
-        "performance.getEntriesByType('resource').filter(r => /\\/use[.-]/.test(r.name)).length"
-    )
-    assert page.evaluate(loaded) == 0
     page.get_by_role("link", name="Use", exact=True).click()
     says(page, ADVICE)
     page.get_by_role("link", name="12 months").press("Enter")
     chart = page.get_by_role("img", name="cad, by month")
-    page.get_by_text(
-        re.compile(r"Next year: .* you need 1\d more cad than today. No other")
-    ).wait_for()
+    says(page, re.compile(r"^For next year, buy 1\d more cad. 5 of them are needed now. 13 mesh"))
+    page.get_by_text(re.compile(r"you need 3\d cad, 27 mesh and 6 sim in all")).wait_for()
     assert re.search(r"Jan\s*20\d\d", chart.text_content())
     assert chart.locator(".scale").all_text_contents() == ["0", "5", "10", "15", "20", "25"]
     assert [row[:4] + row[5:] for row in rows(page, "Features", 3)] == [
-        ["cad", "20", "25", "25", "buy 5", ANY],
-        ["mesh", "40", "27", "27", "13 idle", "27"],
-        ["sim", "6", "6", "6", "enough", "6"],
+        ["cad", "20", "25", "25", ANY, "buy 5 now"],
+        ["mesh", "40", "27", "27", "27", "13 idle"],
+        ["sim", "6", "6", "6", "6", "enough"],
     ]
-    assert 32 <= int(rows(page, "Features", 3)[0][-1]) <= 36  # One more each 42 days.
+    assert 32 <= int(rows(page, "Features", 3)[0][-2]) <= 36  # One more each 42 days.
     page.get_by_role("button", name="Paid for").press("Enter")
     page.get_by_role("link", name="mesh").press("Enter")
     expect(page.get_by_role("heading", name="mesh", exact=True)).to_be_focused(timeout=COUNTED_MS)
@@ -119,6 +114,7 @@ def test_the_boss_gets_an_answer_and_hands_it_on(look):
     colleague = look("#" + page.url.partition("#")[2], **PHONE)
     colleague.get_by_role("img", name="mesh, by month").wait_for()
     assert [row[0] for row in rows(colleague, "Features", 3)] == ["mesh", "cad", "sim"]
+    expect(colleague.get_by_role("columnheader", name="Next year")).to_be_visible()
     assert violations(colleague) == []
     colleague.emulate_media(media="print")
     printed = colleague.locator("body").inner_text()
@@ -193,7 +189,7 @@ def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, t
     pool = server_with(tmp_path / "pool", lines, SEATS | many)
     try:
         page = look("#/use?span=12m", at=pool)
-        says(page, re.compile(r"Buy 5 more cad. 1,500 com.* and seats of 1,997 other features"))
+        says(page, re.compile(r"more cad. .*1,500 com.* and seats of 1,997 other features"))
         page.get_by_text("The log has 4 more gaps.").wait_for()
         page.get_by_text("206 of them are not listed").wait_for()
         page.get_by_role("button", name="Show all 2,000 features").click()
@@ -228,3 +224,19 @@ def test_a_week_and_18_months_are_sorted_and_saved_as_json(look):
     year, month, day = map(int, saved["first"].split("-"))
     assert (12 * (today().year - year) + today().month - month, day) == (17, 1)
     assert {use["feature"]: use["licensed"] for use in saved["features"]} == SEATS
+
+
+@pytest.mark.long
+def test_next_year_names_the_licenses_that_end_until_then(look, tmp_path):
+    pool = server_with(tmp_path / "pool", year(200))
+    try:
+        ends = {"paint": today() + timedelta(100), "draw": today() + timedelta(400)}
+        for feature, last in ends.items():
+            code = make_code(pool.vendor, feature=feature, count=2, expires=last)
+            assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
+        said = f"To be renewed: paint ({ends['paint']:%-d %b}"
+        outlook = look("#/use?span=12m", at=pool).locator(".use-say")
+        expect(outlook).to_contain_text(said, timeout=COUNTED_MS)
+        expect(outlook).not_to_contain_text("draw (")
+    finally:
+        pool.close()
