@@ -32,15 +32,20 @@ def plans(
     """
     found = {}
     for feature, codes in by_feature(license).items():
-        days = {code.starts for code in codes if code.starts}
-        days |= {code.expires + _DAY for code in codes if code.expires and code.expires < date.max}
         part, steps = replace(license, codes=codes), [(today, -1)]
-        for day in (today, *sorted(day for day in days if day > today)[:_STEPS]):
+        for day in (today, *_changes(codes, today)[:_STEPS]):
             count = counts(part, pool, day, pool_key, state_version)[feature]
             if count != steps[-1][1]:
                 steps.append((day, count))
         found[feature] = tuple(steps[1:])
     return found
+
+
+def _changes(codes: tuple[LicenseCode, ...], today: date) -> list[date]:
+    """The later days on which a code begins, or has ended."""
+    days = {code.starts for code in codes if code.starts}
+    days |= {code.expires + _DAY for code in codes if code.expires and code.expires < date.max}
+    return sorted(day for day in days if day > today)
 
 
 def seats_on(plan: Plan, day: date) -> int:
@@ -89,12 +94,14 @@ def licensed_until(
 ) -> date | None:
     """The last day until which a feature has so many seats, or all that it has today.
 
-    None if that has no end. Codes that follow each other without a gap count as one.
+    None if that has no end. Codes that follow each other without a gap count as one. The days
+    beyond the feature's plan count as not licensed.
     """
     own = replace(license, codes=tuple(code for code in license.codes if code.feature == feature))
     plan = plans(own, pool, today, pool_key, state_version).get(feature, ((today, 0),))
     enough = max(1, min(seats, plan[0][1]))
-    end = next((day for day, count in plan if count < enough), None)
+    unplanned = next(iter(_changes(own.codes, today)[_STEPS:]), None)
+    end = next((day for day, count in plan if count < enough), unplanned)
     return None if end is None else end - _DAY
 
 

@@ -7,7 +7,7 @@ import pytest
 from support.pools import CAD, CAM, TODAY, code, license_file
 
 from licraft.core.license import LicenseCode
-from licraft.core.license_expiry import Expiring, expired, expiring
+from licraft.core.license_expiry import Expiring, expired, expiring, licensed_until
 
 DAY = timedelta(days=1)
 
@@ -54,6 +54,13 @@ def test_a_code_that_grants_nothing_today_takes_no_seat_away():
     assert expiring(file, "acme", TODAY, "mine")[CAD] == Expiring(CAD, last, 5, 9, 7)
     assert expired(license_file(1, theirs), "acme", last + DAY, "mine") == {}
     assert expired(license_file(1, theirs), "acme", last + DAY, "theirs") == {CAD: last}
+
+
+@pytest.mark.parametrize(("days", "promised"), [(1, 1), (50, 50), (51, 51), (52, 51), (90, 51)])
+def test_no_day_is_promised_after_the_last_of_many_daily_codes(days, promised):
+    each = [TODAY + n * DAY for n in range(days)]
+    file = license_file(1, *(code(9, id=f"{day}", starts=day, expires=day) for day in each))
+    assert licensed_until(file, CAD, 1, "acme", TODAY) == each[promised - 1]
 
 
 def test_a_code_may_expire_on_the_last_day_that_a_date_can_name():
