@@ -1052,6 +1052,9 @@ struct seat {
     intptr_t *locks;   /* `count` files that keep other programs from an offline seat */
     int license_days;
     char *options; /* JSON, or NULL */
+    char *ask;     /* a line about the latest colleague who has asked for it, or NULL */
+    int ask_untold;
+    char ask_id[ID_SIZE];
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
 };
@@ -2439,6 +2442,7 @@ static void unlock_seat(struct seat *seat) {
 static void free_seat(struct seat *seat) {
     unlock_seat(seat);
     free(seat->options);
+    free(seat->ask);
     free(seat);
 }
 
@@ -2613,6 +2617,23 @@ static void prolong(struct client *client, struct seat *seat, struct server *ser
     seat->failures = seat->pending = seat->waits = 0;
 }
 
+/* Keep a colleague's ask for the program. Several heartbeats bring the same one. */
+static void hear_ask(struct seat *seat, const char *ask) {
+    char id[ID_SIZE], by[4 * 64 + 1], words[4 * 200 + 1];
+    licraft_error line;
+    if (!string_of(member(ask, "id"), id, sizeof id) || !strcmp(id, seat->ask_id)) return;
+    string_of(member(ask, "by"), by, sizeof by);
+    string_of(member(ask, "note"), words, sizeof words);
+    fail(&line, 0, "%s asks for the seat of %s%s%s", *by ? by : "somebody", seat->feature,
+         *words ? ": " : "", words);
+    char *text = copy_of(line.text);
+    if (!text) return; /* The next heartbeat brings it again. */
+    free(seat->ask);
+    seat->ask = text, seat->ask_untold = 1;
+    strcpy(seat->ask_id, id);
+    tell(&seat->client->changed);
+}
+
 /* Whether a server says that it cannot read a token: it is of another pool. */
 static int is_foreign(const char *result) {
     return says(member(result, "code"), "not_authorized") && says(member(result, "id"), "");
@@ -2634,6 +2655,7 @@ static void take_result(struct client *client, struct seat *seat, struct server 
         postpone(client, seat); /* it is about another seat */
     } else if (helps(result)) {
         prolong(client, seat, server, result, sent_at);
+        hear_ask(seat, member(result, "ask"));
     } else if (says(status, "confirm") && seat->confirm < 0 && holds(seat)) {
         /* Only a seat that is valid now: this proves that nobody else can have it. */
         seat->confirm = number_of(member(result, "down_index"), -1);
@@ -4298,6 +4320,20 @@ static void describe(struct claim *claim, licraft_report *report) {
     strcpy(report->text, why.text);
 }
 
+/* Report an ask for a seat that is held, if the program has not fetched it yet. Asks stand beside
+   the other events, of which some may be left out. */
+static int take_ask(struct client *client, licraft_report *report) {
+    for (struct claim *claim = client->claims; claim; claim = claim->next)
+        for (struct seat *seat = claim->seats; seat; seat = seat->sibling) {
+            if (!seat->ask_untold || claim->plain || claim->why.code) continue;
+            describe(claim, report);
+            report->event = LICRAFT_ASKED, seat->ask_untold = 0;
+            strcpy(report->text, seat->ask);
+            return 1;
+        }
+    return 0;
+}
+
 /* Copy a report to the program, as far as its own is long. */
 static void hand_over(licraft_report *report, licraft_report *into) {
     if (!into) return;
@@ -4833,7 +4869,7 @@ int32_t licraft_next(licraft_client *handle, int64_t wait_ms, licraft_report *in
         double pause = review_all(client), left_s = until - clock_s();
         struct claim *claim = with_event(client, 0);
         if (claim) describe(claim, &report), report.event = take_event(claim);
-        if (claim || left_s <= 0) break;
+        if (claim || take_ask(client, &report) || left_s <= 0) break;
         if (client->woken) {
             client->woken = 0;
             break;
@@ -4876,6 +4912,7 @@ double licraft_remaining(licraft_seat *handle) {
 /* The text with a name about a seat, or NULL; `made` gets one that is to be freed. */
 static const char *text_of(const struct seat *seat, const char *name, char **made) {
     if (!strcmp(name, "options")) return seat->options;
+    if (!strcmp(name, "ask")) return seat->ask;
     if (!strncmp(name, "option.", 7)) {
         size_t size = strlen(seat->options) + 1;
         *made = malloc(size);

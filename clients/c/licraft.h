@@ -57,7 +57,7 @@ typedef struct licraft_seat licraft_seat;
 /* ---- Requests and events. Texts are UTF-8, and are copied. A `wait_ms` of -1 has no end. ---- */
 
 /* It grows when something is added here. licraft_version() has that of the loaded library. */
-#define LICRAFT_VERSION 2
+#define LICRAFT_VERSION 3
 
 /* What has happened to a seat. Later versions may know more: ignore those. */
 enum {
@@ -68,7 +68,8 @@ enum {
     LICRAFT_RESUMED = 4, /* the warning is over */
     LICRAFT_ENDED = 5,   /* lost for good, or given back: stop working */
     LICRAFT_CLOSED = 6,  /* the client is closed: no more events come */
-    LICRAFT_QUEUED = 7   /* the request waits, and has a new `place` */
+    LICRAFT_QUEUED = 7,  /* the request waits, and has a new `place` */
+    LICRAFT_ASKED = 8    /* a colleague asks for the seat, which stays: show `text` */
 };
 
 /* An event, or how a seat is now: 696 bytes on all systems, without gaps. Set `size` to
@@ -119,7 +120,7 @@ LICRAFT_API licraft_seat *licraft_request(licraft_client *client, const char *fe
 
 /* Whether work may go on: 1 or 0. It waits up to `wait_ms` only while that is not decided: during
    the request, and while a new seat is asked for after the machine has slept. `report` may be NULL;
-   its `event` is the latest one, which licraft_next still gets. */
+   its `event` is the latest one other than LICRAFT_ASKED, which licraft_next still gets. */
 LICRAFT_API int32_t licraft_held(licraft_seat *seat, int64_t wait_ms, licraft_report *report);
 
 /* Fetch the oldest event of a client's seats, and return its `event`: LICRAFT_NOTHING after
@@ -138,7 +139,8 @@ LICRAFT_API void licraft_wake(licraft_client *client);
        expires      the license's last day, 2027-12-31; without `vendor_key` in its last 30 days
        options      all options of the license code, as a JSON object
        option.NAME  one of them
-       until        the end of an offline seat, 2027-12-31T12:00:00Z */
+       until        the end of an offline seat, 2027-12-31T12:00:00Z
+       ask          the text of the latest LICRAFT_ASKED; also for a seat of licraft_checkout */
 LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const char *name,
                                  char *into, int32_t size);
 

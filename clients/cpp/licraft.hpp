@@ -86,7 +86,7 @@ class seat {
     // Say that the program does not use the seat for now, or does again: a site may take it back.
     void idle(bool idle) { licraft_idle(seat_.get(), idle); }
 
-    // The next event: LICRAFT_WARNING, _RESUMED or _ENDED; _NOTHING after `wait`; _CLOSED.
+    // The next event: LICRAFT_WARNING, _RESUMED, _ASKED or _ENDED; _NOTHING after `wait`; _CLOSED.
     licraft_report next(milliseconds wait = milliseconds(0)) {
         licraft_report news = empty();
         licraft_next(client_.get(), wait.count(), &news);

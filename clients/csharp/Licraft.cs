@@ -77,6 +77,9 @@ public static class Licraft
         /// <summary>The warning is over.</summary>
         public event Action Resumed;
 
+        /// <summary>A colleague asks for the seat, which stays: show the text.</summary>
+        public event Action<string> Asked;
+
         /// <summary>The seat is lost for good. If it is so already, a new handler is called at once.</summary>
         public event Action<Error> Lost
         {
@@ -142,6 +145,8 @@ public static class Licraft
                 var left = TimeSpan.FromMilliseconds(news.LeftMs);
                 if (news.Event == Event.Warning) told = told.ContinueWith(_ => Warning?.Invoke(left));
                 if (news.Event == Event.Resumed) told = told.ContinueWith(_ => Resumed?.Invoke());
+                var text = FromUtf8(news.Text);
+                if (news.Event == Event.Asked) Task.Run(() => Asked?.Invoke(text));
                 if (news.Event == Event.Closed) return;
             }
             Action<Error> handlers;
@@ -167,7 +172,7 @@ public static class Licraft
     }
 
     // The rest is licraft.h.
-    internal enum Event { Warning = 3, Resumed, Ended, Closed, Queued }
+    internal enum Event { Warning = 3, Resumed, Ended, Closed, Queued, Asked }
 
     [StructLayout(LayoutKind.Sequential)]
     internal sealed class Report

@@ -80,6 +80,7 @@ type Options struct {
 	OnQueued  func(place int)          // called while Checkout waits
 	OnWarning func(left time.Duration) // the seat ends then, unless it is resumed; on another goroutine
 	OnResumed func()                   // the warning is over; after OnWarning has returned
+	OnAsked   func(text string)        // a colleague asks for the seat, which stays: show the text
 }
 
 // Seat is held until Close. All goroutines may use it.
@@ -154,6 +155,8 @@ func (s *Seat) listen(o Options) {
 			tell(func() { o.OnWarning(time.Duration(news.left_ms) * time.Millisecond) })
 		case news.event == C.LICRAFT_RESUMED && o.OnResumed != nil:
 			tell(o.OnResumed)
+		case news.event == C.LICRAFT_ASKED && o.OnAsked != nil:
+			go o.OnAsked(C.GoString(&news.text[0]))
 		}
 	}
 }

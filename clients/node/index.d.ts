@@ -48,6 +48,8 @@ export interface Seat {
   /** The seat ends in `left` milliseconds, unless it is resumed: save the user's work. */
   on(event: 'warning', listener: (left: number) => void): this;
   on(event: 'resumed', listener: () => void): this;
+  /** A colleague asks for the seat, which stays: show the text. */
+  on(event: 'asked', listener: (text: string) => void): this;
   on(event: 'lost', listener: (why: LicraftError) => void): this;
 }
 

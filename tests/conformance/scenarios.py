@@ -189,12 +189,23 @@ def proved(stage: Stage):
 
 
 def refused_queued_and_revoked(stage: Stage):
-    """Without free seats a program is refused, or waits: here for seats that are revoked."""
+    """Without free seats a program is refused, or waits: here for seats that are revoked.
+
+    Their holders are asked for them before, and work on.
+    """
     first = stage.hold()
     refused, waiting = stage.start(wait_s=0), stage.start()
     end_with(refused, "refused", "noseats")
     each(waiting, lambda h: h.said("queued") == [["1"]] and not h.steps, "is the next")
+    note = "bis 11 Uhr, Gr\u00fc\u00dfe"
     for holder in first:
+        ask = {"checkout": holder.id, "by": "yuri", "note": note}
+        assert stage.pool.ask(holder.server, "POST", "/v1/asks", ask).status == 201
+    each(first, lambda h: h.said("asked"), "is asked")
+    work_on(first)
+    for holder in first:
+        ((by, text),) = holder.said("asked")
+        assert (by, text[-len(note) :]) == ("yuri", note), holder
         path = f"/v1/authorizations/{holder.id}"
         assert stage.pool.ask(holder.server, "DELETE", path).status == 204
     end_with(first, "lost", "lost")

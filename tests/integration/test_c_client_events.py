@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 
 import pytest
 from c_claims import (
+    ASKED,
     CLOSED,
     ENDED,
     GRANTED,
@@ -299,6 +300,26 @@ def test_an_idle_seat_is_reported_and_warned_of(pool, claims):
     assert len(told["idle"]) == len(told["tokens"])
     server.always[BEAT] = beats("lost", code="idle")
     eventually(lambda: program.held().text.endswith("has not used it for too long"))
+
+
+def test_an_ask_is_told_once_as_one_line_and_hides_no_warning(pool, claims):
+    server = pool.members[0]
+    server.plan(GRANT, granting(server, idle_after=50, heartbeat=0.1))
+    program = claims(pool.urls)
+    assert program.take().held
+    assert program.text("ask") is None
+    program.do("idle", 0, 1)
+    server.always[BEAT] = beats("renewed", ask={"id": "1", "by": "yuri", "note": "a\x1b[2J\nb"})
+    assert program.until(WARNING) == [GRANTED, WARNING]
+    asked, line = program.next(), "yuri asks for the seat of cad: a [2J b"
+    assert (asked.event, asked.held, asked.text) == (ASKED, 1, line)
+    assert (program.held().event, program.text("ask")) == (WARNING, line)
+    heard = len(server.calls(BEAT))
+    eventually(lambda: len(server.calls(BEAT)) > heard + 1)
+    assert program.next(0).event == NOTHING
+    longest = {"id": "2", "by": "\U0001f3e0" * 64, "note": "\U0001f3e0" * 200}
+    server.always[BEAT] = beats("renewed", ask=longest)
+    assert program.next().text.startswith(f"{longest['by']} asks for the seat of cad: \U0001f3e0")
 
 
 def test_events_that_nobody_fetches_do_not_pile_up(pool, claims):

@@ -123,7 +123,7 @@ int32_t licraft_next(licraft_client *handle, int64_t wait_ms, licraft_report *in
         double pause = review_all(client), left_s = until - clock_s();
         struct claim *claim = with_event(client, 0);
         if (claim) describe(claim, &report), report.event = take_event(claim);
-        if (claim || left_s <= 0) break;
+        if (claim || take_ask(client, &report) || left_s <= 0) break;
         if (client->woken) {
             client->woken = 0;
             break;
@@ -166,6 +166,7 @@ double licraft_remaining(licraft_seat *handle) {
 /* The text with a name about a seat, or NULL; `made` gets one that is to be freed. */
 static const char *text_of(const struct seat *seat, const char *name, char **made) {
     if (!strcmp(name, "options")) return seat->options;
+    if (!strcmp(name, "ask")) return seat->ask;
     if (!strncmp(name, "option.", 7)) {
         size_t size = strlen(seat->options) + 1;
         *made = malloc(size);

@@ -44,6 +44,9 @@ struct seat {
     intptr_t *locks;   /* `count` files that keep other programs from an offline seat */
     int license_days;
     char *options; /* JSON, or NULL */
+    char *ask;     /* a line about the latest colleague who has asked for it, or NULL */
+    int ask_untold;
+    char ask_id[ID_SIZE];
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
 };

@@ -116,6 +116,20 @@ static void describe(struct claim *claim, licraft_report *report) {
     strcpy(report->text, why.text);
 }
 
+/* Report an ask for a seat that is held, if the program has not fetched it yet. Asks stand beside
+   the other events, of which some may be left out. */
+static int take_ask(struct client *client, licraft_report *report) {
+    for (struct claim *claim = client->claims; claim; claim = claim->next)
+        for (struct seat *seat = claim->seats; seat; seat = seat->sibling) {
+            if (!seat->ask_untold || claim->plain || claim->why.code) continue;
+            describe(claim, report);
+            report->event = LICRAFT_ASKED, seat->ask_untold = 0;
+            strcpy(report->text, seat->ask);
+            return 1;
+        }
+    return 0;
+}
+
 /* Copy a report to the program, as far as its own is long. */
 static void hand_over(licraft_report *report, licraft_report *into) {
     if (!into) return;

@@ -54,6 +54,23 @@ static void prolong(struct client *client, struct seat *seat, struct server *ser
     seat->failures = seat->pending = seat->waits = 0;
 }
 
+/* Keep a colleague's ask for the program. Several heartbeats bring the same one. */
+static void hear_ask(struct seat *seat, const char *ask) {
+    char id[ID_SIZE], by[4 * 64 + 1], words[4 * 200 + 1];
+    licraft_error line;
+    if (!string_of(member(ask, "id"), id, sizeof id) || !strcmp(id, seat->ask_id)) return;
+    string_of(member(ask, "by"), by, sizeof by);
+    string_of(member(ask, "note"), words, sizeof words);
+    fail(&line, 0, "%s asks for the seat of %s%s%s", *by ? by : "somebody", seat->feature,
+         *words ? ": " : "", words);
+    char *text = copy_of(line.text);
+    if (!text) return; /* The next heartbeat brings it again. */
+    free(seat->ask);
+    seat->ask = text, seat->ask_untold = 1;
+    strcpy(seat->ask_id, id);
+    tell(&seat->client->changed);
+}
+
 /* Whether a server says that it cannot read a token: it is of another pool. */
 static int is_foreign(const char *result) {
     return says(member(result, "code"), "not_authorized") && says(member(result, "id"), "");
@@ -75,6 +92,7 @@ static void take_result(struct client *client, struct seat *seat, struct server 
         postpone(client, seat); /* it is about another seat */
     } else if (helps(result)) {
         prolong(client, seat, server, result, sent_at);
+        hear_ask(seat, member(result, "ask"));
     } else if (says(status, "confirm") && seat->confirm < 0 && holds(seat)) {
         /* Only a seat that is valid now: this proves that nobody else can have it. */
         seat->confirm = number_of(member(result, "down_index"), -1);

@@ -43,6 +43,7 @@ static void unlock_seat(struct seat *seat) {
 static void free_seat(struct seat *seat) {
     unlock_seat(seat);
     free(seat->options);
+    free(seat->ask);
     free(seat);
 }
 

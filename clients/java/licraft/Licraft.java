@@ -43,14 +43,18 @@ public final class Licraft {
                 if (news.event == QUEUED && news.place > 0) with.onQueued.accept(news.place);
             }
             if (news.code != 0) throw new Failure(news);
-            Thread listener = new Thread(seat::listen, "licraft");
-            listener.setDaemon(true);
-            listener.start();
+            inBackground(seat::listen);
             return seat;
         } catch (Throwable any) {
             seat.close();
             throw any;
         }
+    }
+
+    private static void inBackground(Runnable work) {
+        Thread thread = new Thread(work, "licraft");
+        thread.setDaemon(true);
+        thread.start();
     }
 
     /** The rest of a checkout's arguments. */
@@ -84,6 +88,7 @@ public final class Licraft {
         private volatile Pointer seat;
         private volatile Consumer<Duration> onWarning = left -> {};
         private volatile Runnable onResumed = () -> {};
+        private volatile Consumer<String> onAsked = text -> {};
 
         private Seat() {}
 
@@ -92,6 +97,9 @@ public final class Licraft {
 
         /** The warning is over. */
         public Seat onResumed(Runnable listener) { onResumed = listener; return this; }
+
+        /** A colleague asks for the seat, which stays: show the text. */
+        public Seat onAsked(Consumer<String> listener) { onAsked = listener; return this; }
 
         /** The seat is lost for good. If it is so already, the listener is called at once. */
         public Seat onLost(Consumer<Failure> listener) { lost.thenAccept(why -> tell(() -> listener.accept(why))); return this; }
@@ -145,6 +153,8 @@ public final class Licraft {
                 Duration left = Duration.ofMillis(news.leftMs);
                 if (news.event == WARNING) told = told.thenRunAsync(() -> tell(() -> onWarning.accept(left)));
                 if (news.event == RESUMED) told = told.thenRunAsync(() -> tell(onResumed));
+                String text = Native.toString(news.text, "UTF-8");
+                if (news.event == ASKED) inBackground(() -> onAsked.accept(text));
                 if (news.event == ENDED) lost.complete(new Failure(news));
             }
         }
@@ -177,7 +187,7 @@ public final class Licraft {
         OK, NO_SEATS, UNKNOWN_FEATURE, NOT_LICENSED, NOT_AUTHORIZED, NOT_PROVED, INVALID, UNAVAILABLE, DENIED, LOST, FAILED
     }
 
-    private static final int NOTHING = 0, WARNING = 3, RESUMED = 4, ENDED = 5, CLOSED = 6, QUEUED = 7;
+    private static final int NOTHING = 0, WARNING = 3, RESUMED = 4, ENDED = 5, CLOSED = 6, QUEUED = 7, ASKED = 8;
 
     /** licraft_report of licraft.h; public for JNA alone. */
     @Structure.FieldOrder({"size", "event", "code", "held", "tag", "leftMs", "ttlMs", "place", "days", "server", "text"})

@@ -74,6 +74,8 @@ pub enum Event {
     Warning(Duration),
     /// The warning is over.
     Resumed,
+    /// A colleague asks for the seat, which stays: show the text.
+    Asked(String),
     /// The seat is lost for good.
     Lost(Error),
 }
@@ -124,6 +126,7 @@ impl Seat {
         match news.event {
             WARNING => Some(Event::Warning(news.left())),
             RESUMED => Some(Event::Resumed),
+            ASKED => Some(Event::Asked(string(&news.text))),
             ENDED => Some(Event::Lost(news.error())),
             _ => None,
         }
@@ -165,6 +168,7 @@ const WARNING: i32 = 3;
 const RESUMED: i32 = 4;
 const ENDED: i32 = 5;
 const QUEUED: i32 = 7;
+const ASKED: i32 = 8;
 
 #[repr(C)]
 #[rustfmt::skip]

@@ -20,6 +20,7 @@ public class Main {
                 if (feature.startsWith("dialog")) new Semaphore(0).acquireUninterruptibly();
             });
             seat.onResumed(() -> out.println("resumed"));
+            seat.onAsked(text -> out.println("asked " + text));
             seat.onLost(why -> {
                 out.println("lost " + why.code + " " + why.getMessage());
                 lost.release();

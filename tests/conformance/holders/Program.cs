@@ -25,6 +25,7 @@ static class Holder
                     if (feature.StartsWith("dialog")) Thread.Sleep(Timeout.Infinite);
                 };
                 seat.Resumed += () => Console.WriteLine("resumed");
+                seat.Asked += text => Console.WriteLine($"asked {text}");
                 seat.Lost += why => { Console.WriteLine($"lost {why.Code} {why.Message}"); lost.Set(); };
                 Console.WriteLine($"granted {seat.Text("id")} {seat.Text("options")}");
                 seat.Idle(false);

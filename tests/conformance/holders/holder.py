@@ -40,6 +40,7 @@ with Client(vendor_key=None if key == "any" else key, app="Zeichnung \u00e4\u20a
             on_waiting=lambda place, usual_s: say("queued", place),
             on_suspended=warn,
             on_resumed=lambda seat: say("resumed"),
+            on_asked=lambda seat, by, note: say("asked", by, note),
             on_lost=end,
         )
     except ClientError as why:

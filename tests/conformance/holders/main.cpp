@@ -23,6 +23,7 @@ int main(int, char **arguments) {
             licraft_report news = seat.next(licraft::milliseconds(100));
             if (news.event == LICRAFT_WARNING) std::cout << "warning " << news.left_ms << std::endl;
             if (news.event == LICRAFT_RESUMED) std::cout << "resumed" << std::endl;
+            if (news.event == LICRAFT_ASKED) std::cout << "asked " << news.text << std::endl;
             if (news.event != LICRAFT_ENDED) continue;
             std::cout << "lost " << news.code << " " << news.text << std::endl;
             return 3;

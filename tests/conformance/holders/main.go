@@ -21,6 +21,7 @@ func main() {
 		Settings:  map[string]string{"app": "Zeichnung \u00e4\u20ac"},
 		OnQueued:  func(place int) { fmt.Println("queued", place) },
 		OnResumed: func() { fmt.Println("resumed") },
+		OnAsked:   func(text string) { fmt.Println("asked", text) },
 		OnWarning: func(left time.Duration) {
 			fmt.Println("warning", left.Milliseconds())
 			if strings.HasPrefix(feature, "dialog") {

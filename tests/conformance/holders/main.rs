@@ -28,6 +28,7 @@ fn main() {
         match seat.next(Duration::from_millis(100)) {
             Some(Event::Warning(left)) => println!("warning {}", left.as_millis()),
             Some(Event::Resumed) => println!("resumed"),
+            Some(Event::Asked(text)) => println!("asked {text}"),
             Some(Event::Lost(why)) => {
                 println!("lost {:?} {why}", why.code);
                 exit(3)
