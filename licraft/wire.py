@@ -401,6 +401,7 @@ class AuthorizationList(Struct):
     truncated: bool
     as_of: dict[str, str | None]
     total: int | UnsetType = UNSET  # also of a truncated list, unless a server has an older release
+    next: str | UnsetType = UNSET
 
 
 class CodeView(Struct):

@@ -112,6 +112,7 @@ _Hours = Annotated[str, Meta(pattern=r"^([1-9]|1[0-9]|2[0-4])$(?!\n)")]
 _Seats = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,5}$(?!\n)")]
 _Seconds = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,6}$(?!\n)")]
 _Most = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,3}$(?!\n)")]
+_Next = Annotated[str, Meta(pattern=r"^[0-9]{1,12}(\.[0-9]{1,20})?$(?!\n)")]
 _Place = Annotated[str, Meta(max_length=1024)]
 _Time = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]{5,15}Z)?$(?!\n)")]
 _CheckoutId = Annotated[str, Meta(min_length=1, max_length=256)]
@@ -267,6 +268,7 @@ _VIEWS = (
                 parameters.get("search", ""),
                 int(parameters.get("limit", "0")),
                 int(parameters.get("silent", "0")),
+                float(parameters.get("from", "0")),
             )
         ),
         answers={200: AuthorizationList},
@@ -278,6 +280,7 @@ _VIEWS = (
             Parameter("search", "query", ShortText, "Only with this in user, host or app", "ws1"),
             Parameter("limit", "query", _Most, "At most so many, the longest held first", "200"),
             Parameter("silent", "query", _Seconds, "Only if not heard for so many seconds", "45"),
+            Parameter("from", "query", _Next, "The `next` of the last answer", "1797854400.125"),
         ),
     ),
     Call(

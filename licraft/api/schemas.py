@@ -287,6 +287,7 @@ _OWN = {
     "RuleView.idle": "The seats that the reservation keeps, and that are not in use",
     "RuleList.number": "The number of the policy; 0 if none is installed",
     "AuthorizationList.total": "How many there are, unless a server does not tell",
+    "AuthorizationList.next": "With a `limit`: the `from` for the rest of the list",
     "RuleList.total": "How many rules concern the feature",
     "QueueList.waiting": "The first 1,000 of those who wait",
     "QueueList.pace": "With `feature`: the queue got a seat each so many seconds of late; null if"

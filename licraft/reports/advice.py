@@ -73,6 +73,12 @@ def growth(months: Sequence[Wanted]) -> int:
     return round(12 * linear_regression(places, seats).slope)
 
 
+def next_year(use: FeatureUsage) -> int | None:
+    """The seats that are enough next year; None if too few months or requests are known."""
+    known = use.buy is not None and len(use.months) >= _TREND_MONTHS
+    return use.needed + use.growth if known else None
+
+
 def advice(use: FeatureUsage) -> str:
     """Advise a buyer of licenses on one feature."""
     if use.advice:

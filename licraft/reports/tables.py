@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from licraft.reports.advice import next_year
 from licraft.reports.results import ENOUGH_FOR, UsageReport, cells
 
 # The signs - + = @, also the minus sign and those of full and small width.
@@ -30,6 +31,7 @@ def usage_csv(report: UsageReport) -> str:
         heads = ["feature", "seats", "peak", "mean", "seat_hours", "requests", "waited", "denied"]
         heads += ["idle", *(f"enough_for_{percent}_percent" for percent in ENOUGH_FOR)]
         heads += ["offline_hours", "lingering_hours", "licensed", "buy"]
+        heads += ["wanted", "enough_in_busiest_month", "next_year"]
         rows = [
             (
                 use.feature,
@@ -46,6 +48,9 @@ def usage_csv(report: UsageReport) -> str:
                 use.lingering_hours,
                 use.licensed,
                 use.buy,
+                max(use.wanted_days, default=0),
+                use.needed,
+                next_year(use),
             )
             for use in report.features
         ]

@@ -128,8 +128,8 @@ class Usage:
         """
         self._end_all()
         if missing := self._missing + damaged:
-            text = f"up to {missing:,} events are missing in the log: more may have been in use"
-            self.gaps.insert(0, text)
+            events = "up to 1 event is" if missing == 1 else f"up to {missing:,} events are"
+            self.gaps.insert(0, f"{events} missing in the log: more may have been in use")
         notes = self.gaps.copy()
         seats, licensed = seats or {}, licensed or {}
         calendar = Calendar(self._period)

@@ -12,7 +12,7 @@ import { Features } from "./features.js";
 import { Found, Hints, Silent } from "./found.js";
 import { Header, poolName } from "./header.js";
 import { headline } from "./headline.js";
-import { effect, html, printable, render } from "./library.js";
+import { computed, effect, html, printable, render } from "./library.js";
 import { Log } from "./log.js";
 import { Policy } from "./policy.js";
 import { Say } from "./say.js";
@@ -73,6 +73,10 @@ effect(() => {
   const { bad, rest } = headline();
   document.title = printable(`${poolName()}: ${bad || rest}`);
 });
+
+/** Another view begins at its top. */
+const kindOfView = computed(() => `${view.value.page} ${Boolean(view.value.wall)}`);
+kindOfView.subscribe(() => scrollTo(0, 0));
 
 render(html`<${Page} />`, document.body);
 begin();

@@ -22,9 +22,10 @@ export const askAgain = () => readers.forEach((read) => read());
  * The last answer to a GET, as `found`, and its time `at`. Without `found` it is missing; with a
  * `fault` it is old. It is read anew when an event `concerns` it, and else `each` so many
  * milliseconds. While somebody types the path it is read `soon`, and not for each letter. An answer
- * stays while another path about the same `topic` is read. An empty path is not asked for.
+ * stays while another path about the same `topic` is read. An empty path is not asked for. A path
+ * is read `by` one request, or by another function.
  */
-export function useAsked(path, concerns, { soon = false, each = EACH_MS, topic = path } = {}) {
+export function useAsked(path, concerns, { soon = false, each = EACH_MS, topic = path, by = ask } = {}) {
   const [known, setKnown] = useState({});
   const latest = useRef(null);
   latest.current = { concerns, each };
@@ -44,7 +45,7 @@ export function useAsked(path, concerns, { soon = false, each = EACH_MS, topic =
       const begun = performance.now();
       let news;
       try {
-        news = { found: await ask(path), at: now(), fault: "" };
+        news = { found: await by(path), at: now(), fault: "" };
         tookMs = performance.now() - begun;
       } catch (fault) {
         news = { fault: fault instanceof Refused ? fault.message : "no answer" };

@@ -72,7 +72,8 @@ export const state = (text) =>
   text
     .split(", ")
     .filter((part) => !/^(sha256 \w+|license \d+|codes \d+|policy number .*|role \w+|.* -)$/.test(part))
-    .join(", ");
+    .join(", ")
+    .replace(/\bcommuters (\d+)/, "offline or booked $1");
 
 export const outcome = (text) =>
   ({ none: "no effect", stale: "no effect" })[text] ?? text.replace(" ", ": ").replaceAll("_", " ");

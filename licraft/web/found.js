@@ -54,7 +54,7 @@ export function Found({ search, field }) {
     field !== "host" && read && !exact.length && !other && !holders.found.truncated && people.length <= ANSWERED;
   return html`<section class="box found" aria-label="What was found">
     <div aria-live="polite">
-      ${stranger && html`<${Stranger} key=${search} name=${search} />`}
+      ${stranger && html`<${Stranger} key=${search} name=${search} silent=${queue.found.silent} />`}
       ${field === "host" && read && !people.length && html`<p>No machine called “<bdi>${search}</bdi>” has seats, waits, or was denied of late.</p>`}
       ${answered.map(
         (one) => html`<${Person}

@@ -1,6 +1,7 @@
 // One sentence about the pool, the worst thing first, and one with the figures.
 
 import { role } from "./api.js";
+import { home } from "./elsewhere.js";
 import {
   asOf,
   features,
@@ -18,9 +19,9 @@ import { count, figure, listed, moment, sentence, spelled } from "./words.js";
 const counts = (server) => !["joining", "removing"].includes(server.state);
 const isUp = (server) => server.state !== "down";
 
-/** Whether the server that answers hears another one. With a majority the pool's word counts. */
+/** Whether the server that answers hears another one. With a leader the pool's word counts. */
 export const isHeard = (server) =>
-  granting.value ? isUp(server) : (server.heard ?? server.name === pool.value.server);
+  pool.value.leader ? isUp(server) : (server.heard ?? server.name === pool.value.server);
 
 /** `cad is full.`, `cad and sim are full.` */
 const say = (names, one, many) => `${listed(names)} ${names.length > 1 ? many : one}.`;
@@ -47,7 +48,8 @@ export function headline() {
     return { bad: "No seats are granted.", rest: `${server} hears no majority of the servers.` };
   }
   if (!leader) {
-    const rest = "The others are choosing one, and grant seats meanwhile.";
+    const chooses = 2 * pool.value.servers.filter(isHeard).length > pool.value.servers.filter(counts).length;
+    const rest = chooses ? "The others are choosing one, and grant seats meanwhile." : `${server} hears no majority, and soon grants no seats.`;
     return { bad: "No server leads the pool.", rest };
   }
   if (!license.sequence) {
@@ -95,6 +97,8 @@ export function figures() {
   const seats = features.value.reduce((sum, one) => sum + one.deployed, 0);
   const inUse = featuresRead.value ? `${figure(taken)} of ${count(seats, "seat")} are in use.` : "";
   if (all === 1) return inUse;
+  if (up === all && home.value) return `${home.value} does not answer this page, and is not known to be down. ${inUse}`;
+  if (!pool.value.leader) return `${up} of ${all} servers heard. ${inUse}`;
   const first = up < all ? `${up} of ${all} servers are up` : `All ${all} servers are up`;
   const mayFail = spare(servers) > 0 ? spelled(spare(servers)) : "none";
   return `${asOf.value ? "Then: " : ""}${first}, and ${mayFail} may fail. ${inUse}`;

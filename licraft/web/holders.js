@@ -1,7 +1,7 @@
 // Who holds seats: of one feature, of all, or those who are searched for.
 
 import { address, adjust, view } from "./address.js";
-import { mayChange, seesNames } from "./api.js";
+import { ask, mayChange, seesNames } from "./api.js";
 import { Unread, useAsked } from "./asked.js";
 import { askForSeat } from "./asks.js";
 import { html, useMemo, useState } from "./library.js";
@@ -12,6 +12,9 @@ import { lingers } from "./who.js";
 import { count, figure, moment, seatsOf, span } from "./words.js";
 
 const FIRST = 200;
+/** A whole list is read in parts, and ends after so many holders. */
+const PART = 5000;
+const MOST = 100_000;
 /** After this share of the ttl a program has missed two heartbeats. */
 const SILENT = 0.75;
 const silentAfter = () => Math.ceil(SILENT * pool.peek().ttl);
@@ -28,7 +31,7 @@ export function useHolders(feature, search, { silent = false, field = "" } = {})
   const [wholeOf, setWholeOf] = useState("");
   const whole = silent || Boolean(field) || wholeOf === topic || Boolean(view.value.by);
   const query = new URLSearchParams({
-    ...(!whole && { limit: FIRST }),
+    limit: whole ? PART : FIRST,
     ...(feature && { feature }),
     ...(search && { search }),
     ...(silent && seesNames() && { silent: silentAfter() }),
@@ -38,6 +41,7 @@ export function useHolders(feature, search, { silent = false, field = "" } = {})
   const asked = useAsked((!search || seesNames()) && `v1/authorizations?${query}`, concerns, {
     soon: Boolean(search),
     topic,
+    ...(whole && { by: askAll }),
     ...(long && { each: WHOLE_EACH_MS }),
   });
   if (long !== asked.found?.authorizations.length > 5 * FIRST) setLong(!long);
@@ -47,6 +51,16 @@ export function useHolders(feature, search, { silent = false, field = "" } = {})
     return { ...asked.found, authorizations: asked.found.authorizations.filter(own) };
   }, [asked.found, field]);
   return { ...asked, found, long, showAll: !whole && (() => setWholeOf(topic)) };
+}
+
+/** A list with all its parts. The last holders of a part are in the next one, too. */
+async function askAll(path) {
+  const first = await ask(path);
+  const all = new Map();
+  for (let part = first; ; part = await ask(`${path}&from=${part.next}`)) {
+    for (const one of part.authorizations) all.set(one.id, one);
+    if (!part.next || all.size >= MOST) return { ...first, authorizations: [...all.values()], truncated: part.truncated };
+  }
 }
 
 /** For how many seconds a program was not heard, by its server's clock, if that is unusually long. */
@@ -104,7 +118,7 @@ export function Holders({ asked, label, none, feature = "", onlySilent = false, 
     <p class="shown">
       ${found.truncated ? first + (found.total ? ` of ${figure(found.total)}` : ": there are more") : total}
       ${long && `, as of ${moment(at, { seconds: true })}`}
-      ${found.truncated && (showAll ? html`<button onClick=${showAll}>Show all</button>` : ". Search to find them.")}
+      ${found.truncated && (showAll ? html`<button onClick=${showAll}>Show all</button>` : ". Only these are sorted: search to find the others.")}
     </p>
     ${old}`;
 }

@@ -67,11 +67,15 @@ export function Person({ field, name, known, atLeast }) {
   </div>`;
 }
 
-/** Somebody of whom nothing is known may still ask whether a start would succeed. */
-export function Stranger({ name }) {
+/** Somebody of whom nothing is known may still ask whether a start would succeed. `silent` names servers. */
+export function Stranger({ name, silent }) {
   const [feature, setFeature] = useState("");
   return html`<div class="person">
-    <p>Nobody called “<bdi>${name}</bdi>” has seats, waits, or was denied of late.</p>
+    ${
+      silent.length
+        ? html`<p>“<bdi>${name}</bdi>” was not found, but may wait at ${listed(silent)}: the queue there is not known.</p>`
+        : html`<p>Nobody called “<bdi>${name}</bdi>” has seats, waits, or was denied of late.</p>`
+    }
     <label class="inline">
       Would ${name} get a seat of
       <select value=${feature} onChange=${(event) => setFeature(event.target.value)}>

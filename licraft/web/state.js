@@ -41,7 +41,9 @@ document.addEventListener("visibilitychange", () => (looking.value = !document.h
 
 /** Whether this machine has a network, as far as the browser knows. */
 export const online = signal(navigator.onLine);
-for (const kind of ["online", "offline"]) addEventListener(kind, () => (online.value = navigator.onLine));
+addEventListener("offline", () => (online.value = false));
+// The server is not called silent before it had the time to answer.
+addEventListener("online", () => setTimeout(() => (online.value = navigator.onLine), SILENT_MS));
 
 /** The signal of one feature. */
 export function feature(name) {

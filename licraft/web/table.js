@@ -34,6 +34,10 @@ export function Table({ label, kind, columns, rows, sort, onSort, whole = false 
     resized.observe(list.current);
     return () => resized.disconnect();
   }, [long]);
+  const sortAnew = (by) => {
+    list.current.scrollTop = 0;
+    onSort(by);
+  };
   const drawn = long ? Math.ceil(height / ROW_PX) + STEP + 2 * MARGIN : rows.length;
   const first = Math.max(0, Math.min(step * STEP - MARGIN, rows.length - drawn));
   const after = Math.max(0, rows.length - first - drawn);
@@ -48,7 +52,7 @@ export function Table({ label, kind, columns, rows, sort, onSort, whole = false 
     <table class=${kind} aria-rowcount=${rows.length + 1}>
       <thead>
         <tr aria-rowindex="1">
-          ${columns.map((column) => html`<${Head} column=${column} sort=${sort} onSort=${onSort} />`)}
+          ${columns.map((column) => html`<${Head} column=${column} sort=${sort} onSort=${sortAnew} />`)}
         </tr>
       </thead>
       <tbody>

@@ -32,13 +32,14 @@ export function Features({ sheet, features, chosen, onChoose }) {
       >${use.feature}</a
     >`;
   const advice = (use) => html`<span class=${verdict(use).kind}>${verdict(use).text}</span>`;
+  const next = (use) => (use.next === null ? html`<span class="soft">(${figure(use.enough)})</span>` : figure(use.next));
   const columns = [
     { title: "Feature", field: "feature", kind: "what", cell: (use) => (chosen ? link(use) : use.feature) },
     numbers("Paid for", "licensed"),
     numbers("Wanted", "wanted", looksAhead(sheet) ? "wide" : ""),
     numbers("Enough", "enough"),
     numbers("Denied", "denied", "wide"),
-    ...(looksAhead(sheet) ? [numbers("Next year", "next")] : []),
+    ...(looksAhead(sheet) ? [{ ...numbers("Next year", "next"), cell: next }] : []),
     { title: "Advice", field: "", kind: "verdict", cell: advice },
   ];
   return html`<${Listed}
@@ -54,7 +55,7 @@ export function Features({ sheet, features, chosen, onChoose }) {
     <b>Paid for</b>: licensed today. <b>Wanted</b>: the most seats in use, waited for or denied at one
     time; a wait counts when it is over. <b>Enough</b>: would have served ${"99\u00a0%"} of the requests at once${
       byDay(sheet) && sheet.steps.length <= 31 ? "" : ", in the busiest month"
-    }. ${looksAhead(sheet) && html`<b>Next year</b>: enough, with a year's steady growth. `}<b>Idle</b>: never used, not even at the peak.
+    }. ${looksAhead(sheet) && html`<b>Next year</b>: enough, with a year's steady growth; in brackets without, if requests were too few to tell. `}<b>Idle</b>: never used, not even at the peak.
   <//>`;
 }
 

@@ -48,7 +48,7 @@ export function verdict(use) {
   if (use.buy) return { kind: "bad", text: `buy ${figure(use.buy)}${use.growth ? " now" : ""}` };
   if (lacking(use)) return { kind: "bad", text: `${figure(lacking(use))} lacked` };
   if (use.idle) return { kind: "wait", text: `${figure(use.idle)} idle` };
-  return { kind: "soft", text: use.wanted ? "enough" : "not used" };
+  return { kind: "soft", text: !use.wanted ? "not used" : use.buy === null ? "enough so far" : "enough" };
 }
 
 /** The first sentences of the view: `bad` needs action. The features come by urgency. */
@@ -89,9 +89,16 @@ const ahead = (use) => Math.max(0, nextYear(use) - use.licensed);
 
 /** The seats for next year; empty if too few months are shown to tell. */
 export function outlook(sheet, features) {
-  const known = features.filter((use) => nextYear(use) !== null);
-  if (!looksAhead(sheet) || !known.length) return "";
-  return `If demand goes on as it did, you need ${some(known, (use) => figure(nextYear(use)))} in all.`;
+  if (!looksAhead(sheet)) return "";
+  const licensed = features.filter((use) => use.licensed !== null);
+  const known = licensed.filter((use) => nextYear(use) !== null);
+  const few = licensed.filter((use) => nextYear(use) === null && use.wanted);
+  return [
+    known.length && `If demand goes on as it did, you need ${some(known, (use) => figure(nextYear(use)))}.`,
+    few.length && `Enough so far, with too few requests for a forecast: ${some(few, (use) => figure(use.enough))}.`,
+  ]
+    .filter(Boolean)
+    .join(" ");
 }
 
 /** `5 more cad and 2 more sim`; of many the first ones. */

@@ -9,7 +9,7 @@ from support.processes import wait_for
 
 from licraft.licensing.codes import make_code
 from page.browser import missing
-from page.pages import headline, press, row, serious_faults
+from page.pages import FIELD, headline, press, row, serious_faults
 
 if reason := missing():
     pytest.skip(reason, allow_module_level=True)
@@ -24,6 +24,14 @@ def test_a_wrong_clock_of_the_machine_loses_no_denial(look):
     page = look("#/feature/cad", before=lambda page: page.clock.install(time=ahead))
     expect(row(page, "cad").locator(".notes")).to_contain_text("1 denied")
     expect(page.locator(".denied")).to_contain_text(re.compile(r"wanted 2 seats at \d\d:\d\d"))
+
+
+def test_the_view_for_the_wall_begins_with_its_first_sentence(look):
+    page = look("#/feature/cad", viewport={"width": 1280, "height": 600})
+    expect(page.get_by_role("region", name="Who has seats of cad")).to_be_visible()
+    page.get_by_role("link", name="The view for a screen on the wall").click()
+    expect(page.get_by_role("link", name="Leave the wall view")).to_be_in_viewport()
+    expect(headline(page)).to_be_in_viewport()
 
 
 def test_a_reader_too_many_is_told_so(look):
@@ -98,6 +106,8 @@ def test_without_a_majority_no_seat_is_promised(look, pool):
     expect(free).to_have_text(re.compile(r"0\s*no majority"))
     expect(page.locator(".servers li", has_text="beta")).to_contain_text("not heard")
     expect(page.get_by_role("button", name="Drain alpha")).to_have_count(0)
+    page.get_by_role("searchbox", name=FIELD).fill("ede")
+    expect(page.locator(".person")).to_contain_text("may wait at beta")
 
 
 def test_a_changed_token_is_named_and_the_typed_text_stays(look, pool):

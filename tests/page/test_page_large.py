@@ -137,7 +137,7 @@ def test_on_a_phone_a_long_table_has_whole_names_below_their_headings(look):
     page = look("#/holders", viewport={"width": 390, "height": 800})
     expect(page.locator("main")).to_contain_text("The first 200 of 10,120")
     press(page, "Show all")
-    expect(page.locator("main")).to_contain_text("The first 10,000 of 10,120")
+    expect(page.locator("main")).to_contain_text("10,120 checkouts with 10,120 seats")
     heads, cells = (
         page.get_by_role("columnheader"),
         page.get_by_role("row").last.get_by_role("cell"),
@@ -148,3 +148,7 @@ def test_on_a_phone_a_long_table_has_whole_names_below_their_headings(look):
     assert cells.first.evaluate(fits)
     assert page.get_by_role("region", name="Who has seats").evaluate(fits)
     expect(page.get_by_role("button", name="Take back from user00000")).to_be_in_viewport(ratio=1)
+    page.get_by_role("region", name="Who has seats").evaluate("list => list.scrollTop = 90000")
+    press(page, "User")
+    press(page, "User")
+    expect(page.get_by_role("button", name="Take back from user10119")).to_be_in_viewport()

@@ -95,7 +95,7 @@ def test_the_boss_gets_an_answer_and_hands_it_on(look):
     page.get_by_role("link", name="12 months").press("Enter")
     chart = page.get_by_role("img", name="cad, by month")
     says(page, re.compile(r"^For next year, buy 1\d more cad. 5 of them are needed now. 13 mesh"))
-    page.get_by_text(re.compile(r"you need 3\d cad, 27 mesh and 6 sim in all")).wait_for()
+    page.get_by_text(re.compile(r"you need 3\d cad, 27 mesh and 6 sim\.")).wait_for()
     assert re.search(r"Jan\s*20\d\d", chart.text_content())
     assert chart.locator(".scale").all_text_contents() == ["0", "5", "10", "15", "20", "25"]
     assert [row[:4] + row[5:] for row in rows(page, "Features", 3)] == [
@@ -104,6 +104,11 @@ def test_the_boss_gets_an_answer_and_hands_it_on(look):
         ["sim", "6", "6", "6", "6", "enough"],
     ]
     assert 32 <= int(rows(page, "Features", 3)[0][-2]) <= 36  # One more each 42 days.
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Save as CSV: Features").click()
+    cad = next(csv.DictReader(Path(download.value.path()).read_text("utf-8-sig").splitlines()))
+    names = "feature", "licensed", "wanted", "enough_in_busiest_month", "denied", "next_year"
+    assert [cad[name] for name in names] == rows(page, "Features", 3)[0][:-1]
     page.get_by_role("button", name="Paid for").press("Enter")
     page.get_by_role("link", name="mesh").press("Enter")
     expect(page.get_by_role("heading", name="mesh", exact=True)).to_be_focused(timeout=COUNTED_MS)
@@ -188,8 +193,11 @@ def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, t
     lines = [*year(200), *(json.dumps(event, separators=",:").encode() for event in more)]
     pool = server_with(tmp_path / "pool", lines, SEATS | many)
     try:
+        for feature in list(many)[:4]:
+            assert pool.checkout("alpha", feature, wait=30).status == 201
         page = look("#/use?span=12m", at=pool)
         says(page, re.compile(r"more cad. .*1,500 com.* and seats of 1,997 other features"))
+        page.get_by_text("too few requests for a forecast").wait_for()
         page.get_by_text("The log has 4 more gaps.").wait_for()
         page.get_by_text("206 of them are not listed").wait_for()
         page.get_by_role("button", name="Show all 2,000 features").click()
@@ -234,9 +242,11 @@ def test_next_year_names_the_licenses_that_end_until_then(look, tmp_path):
         for feature, last in ends.items():
             code = make_code(pool.vendor, feature=feature, count=2, expires=last)
             assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
+        assert pool.checkout("alpha", "paint", wait=30).status == 201
         said = f"To be renewed: paint ({ends['paint']:%-d %b}"
         outlook = look("#/use?span=12m", at=pool).locator(".use-say")
         expect(outlook).to_contain_text(said, timeout=COUNTED_MS)
+        expect(outlook).to_contain_text("too few requests for a forecast: 1 paint.")
         expect(outlook).not_to_contain_text("draw (")
     finally:
         pool.close()

@@ -1,6 +1,7 @@
 """Who looks at a large pool asks for a part: the longest held seats, a name, the latest events."""
 
 import pytest
+from msgspec import UNSET
 
 from licraft.testing import InProcessPool
 from licraft.wire import CheckoutRequest, ClientInfo
@@ -33,6 +34,24 @@ async def test_a_limited_list_has_the_longest_held_seats_of_the_whole_pool(hold)
         await hold(pool)
         assert await users(pool, limit=2) == (["ann", "bob"], True)
         assert await users(pool, limit=3) == (["ann", "bob", "Zoë"], False)
+
+
+@pytest.mark.parametrize("limit", [2, 3, 5])
+async def test_a_limited_list_goes_on_from_its_next_until_it_is_whole(hold, limit):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 12})
+        for _ in range(4):
+            await hold(pool)
+        listed = pool.server("gamma").authorizations
+        pages = [await listed(None, None, None, limit=limit)]
+        while pages[-1].truncated:
+            pages.append(await listed(None, None, None, limit=limit, from_s=float(pages[-1].next)))
+        found = list(dict.fromkeys(one.id for page in pages for one in page.authorizations))
+        whole = await listed(None, None, None, limit=12)
+        assert found == [one.id for one in whole.authorizations]
+        assert (len(found), whole.next) == (12, UNSET)
+        stuck = await listed(None, None, None, limit=1, from_s=float(pages[0].next))
+        assert (stuck.truncated, stuck.next) == (True, UNSET)
 
 
 async def test_a_limited_list_counts_all_and_silent_programs_are_found_at_every_server(hold):

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable
 from dataclasses import asdict
 from datetime import date
+from operator import itemgetter
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -29,7 +30,7 @@ from licraft.server.license.license_keeper import LicenseKeeper
 from licraft.server.log.here import Here
 from licraft.server.log.server_lease import ServerLease
 from licraft.server.seats.grants import Grants
-from licraft.server.seats.questions import LIST_LIMIT, Search
+from licraft.server.seats.questions import LIST_LIMIT, ReportedCheckout, Search
 from licraft.server.seats.reports import Reports
 from licraft.wire import (
     AllocationView,
@@ -288,11 +289,13 @@ class Views:
         search: str = "",
         limit: int = 0,
         silent_s: int = 0,
+        from_s: float = 0.0,
     ) -> AuthorizationList | Problem:
         """The checkouts of all servers or one; each server tells its own, if it answers.
 
         `search` is a part of the user's, host's or app's name. With a `limit` the longest held come
-        first. With `silent_s` it lists only programs that were not heard for so long.
+        first, and the list goes on `from_s` its `next`. With `silent_s` it lists only programs that
+        were not heard for so long.
         """
         known = self._here.state.servers
         if server and server not in known:
@@ -300,39 +303,37 @@ class Views:
             return Problem(404, Code.NOT_FOUND, detail, field="server")
         names = [server] if server else list(known)
         most, sought = limit or LIST_LIMIT, search.casefold()
-        wanted = Search("", feature or "", user or "", sought, limit=most, silent_s=silent_s)
+        wanted = Search("", feature or "", user or "", sought, "", most, silent_s, from_s)
         parts = await asyncio.gather(
             *(self._reports.listing(replace(wanted, server=name)) for name in names)
         )
-        lines: list[AuthorizationView] = []
+        lines: list[tuple[float, AuthorizationView]] = []
         for name, part in zip(names, parts, strict=True):
             for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
                 lines += [
-                    AuthorizationView(
-                        id=line.id,
-                        feature=line.feature,
-                        count=line.count,
-                        client=shown(line.client),
-                        server=name,
-                        granted_at=iso(line.granted_at_s),
-                        last_heartbeat=iso(line.heard_at_s),
-                    )
+                    (line.granted_at_s, _checkout_view(name, line))
                     for line in part.checkouts[start : start + _LINES_AT_ONCE]
                     if wanted.finds(line.client)  # Servers of older releases do not look.
                     and (not silent_s or line.heard_at_s <= (part.as_of_s or 0) - silent_s)
+                    and line.granted_at_s >= from_s
                 ]
                 await asyncio.sleep(0)  # Checkouts have their turn.
         if limit:
-            lines.sort(key=lambda line: line.granted_at)
+            lines.sort(key=itemgetter(0))
+        listed = lines[:most]
+        truncated = len(lines) > most or any(part.truncated for part in parts)
+        # A full list is whole up to its last time: each server has sent its first ones.
+        goes_on = truncated and 0 < limit == len(listed) and listed[-1][0] > from_s
         left_out = [part.total - len(part.checkouts) for part in parts if part.truncated]
         return AuthorizationList(
-            authorizations=lines[:most],
-            truncated=len(lines) > most or any(part.truncated for part in parts),
+            authorizations=[view for _, view in listed],
+            truncated=truncated,
             as_of={
                 name: None if part.as_of_s is None else iso(part.as_of_s)
                 for name, part in zip(names, parts, strict=True)
             },
             total=len(lines) + sum(left_out) if all(n > 0 for n in left_out) else UNSET,
+            next=repr(listed[-1][0]) if goes_on else UNSET,
         )
 
     # -- license and audit -----------------------------------------------------------------
@@ -400,3 +401,15 @@ def _asked_now(borrow: PendingBorrow, leader: str | None) -> str | None:
 
 def _day(day: date | None) -> str | None:
     return day.isoformat() if day else None
+
+
+def _checkout_view(server: str, line: ReportedCheckout) -> AuthorizationView:
+    return AuthorizationView(
+        id=line.id,
+        feature=line.feature,
+        count=line.count,
+        client=shown(line.client),
+        server=server,
+        granted_at=iso(line.granted_at_s),
+        last_heartbeat=iso(line.heard_at_s),
+    )

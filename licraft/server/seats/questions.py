@@ -70,6 +70,8 @@ class Search(msgspec.Struct, tag="search", array_like=True):
     limit: int = LIST_LIMIT
     silent_s: int = 0
     """Only checkouts that were not heard for so long; the leader knows of no heartbeats."""
+    from_s: float = 0.0
+    """Only checkouts that were granted at this time or later."""
 
     def finds(self, client: tuple[str, str, str, int, str]) -> bool:
         """Whether a client has this user, and the `text` in one of its names."""

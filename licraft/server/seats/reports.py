@@ -298,7 +298,7 @@ class Reports:
     async def _ask_for(self, search: Search, asked: str) -> Found:
         """Ask another server for checkouts; one of an older release does not search."""
         known = self._grants.state.servers.get(asked)
-        searches = search.text or search.id or search.silent_s
+        searches = search.text or search.id or search.silent_s or search.from_s
         question: Search | ListRecord | ListReported = search
         counts = search.limit < LIST_LIMIT
         if not (searches or counts) or known is None or known.knows < _SEARCH_SINCE:
@@ -367,6 +367,7 @@ async def _longest_held(
             for a in (filter(only, some) if only else some)
             if search.feature in ("", a.feature)
             and search.id in ("", a.id)
+            and a.granted_at_s >= search.from_s
             and (is_for_all or search.finds(a.client))
         ]
         total += len(found)
