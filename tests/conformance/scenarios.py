@@ -7,7 +7,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from itertools import count
+from itertools import count, cycle
 from pathlib import Path
 
 from support.processes import ServerPool, stranger, wait_for
@@ -198,9 +198,11 @@ def refused_queued_and_revoked(stage: Stage):
     end_with(refused, "refused", "noseats")
     each(waiting, lambda h: h.said("queued") == [["1"]] and not h.steps, "is the next")
     note = "bis 11 Uhr, Gr\u00fc\u00dfe"
-    for holder in first:
+    # A server takes ten asks from one address.
+    for holder, at in zip(first, cycle(stage.pool.names)):
         ask = {"checkout": holder.id, "by": "yuri", "note": note}
-        assert stage.pool.ask(holder.server, "POST", "/v1/asks", ask).status == 201
+        answer = stage.pool.ask(at, "POST", "/v1/asks", ask)
+        assert answer.status == 201, answer
     each(first, lambda h: h.said("asked"), "is asked")
     work_on(first)
     for holder in first:
