@@ -164,8 +164,9 @@ class LicenseServer:
         lender = Lender(here, grants)
         grants.pass_on = lender.pass_on  # Seats that come free may be due to another server.
         self._borrower = borrower = Borrower(here, grants)
-        self.moves = moves = Moves(name, grants, lease, proposer, clock, FirstMoments(events))
         self._reports = reports = Reports(here, grants)
+        self._moments = FirstMoments(events, reports)
+        self.moves = moves = Moves(name, grants, lease, proposer, clock, self._moments)
 
         # Its copy of the license file.
         self.keeper = keeper = LicenseKeeper(here)
@@ -441,6 +442,7 @@ class LicenseServer:
         self.leader.tick(status)
         if self.lease.up:
             self._reports.tick(status)
+            self._moments.tick(status)
         self._news.tick(status)
         self.denials.tick()
         self.events.tick()
@@ -525,6 +527,7 @@ class LicenseServer:
         self._bookings.close()
         self._renewals.close()
         self._reports.close()
+        self._moments.close()
         self._exchange.close()
         self._told_trouble.close()
         self.notices.close()

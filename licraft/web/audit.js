@@ -73,7 +73,8 @@ export const state = (text) =>
     .split(", ")
     .filter((part) => !/^(sha256 \w+|license \d+|codes \d+|policy number .*|role \w+|.* -)$/.test(part))
     .join(", ")
-    .replace(/\bcommuters (\d+)/, "offline or booked $1");
+    .replace(/\bcommuters (\d+)/, "offline or booked $1")
+    .replace(/\bfree (\d+)/, "in the free pool $1");
 
 export const outcome = (text) =>
   ({ none: "no effect", stale: "no effect" })[text] ?? text.replace(" ", ": ").replaceAll("_", " ");

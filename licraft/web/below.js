@@ -129,6 +129,7 @@ const DID = {
 function Told({ event }) {
   const did = DID[event.kind];
   if (event.kind === "missed") return `${event.count} events are missing here`;
+  if (event.kind === "offline" && !event.text) return html`The offline seats of <b>${event.feature}</b> have changed`;
   if (!did || !event.feature) return html`<bdi>${quoted(dated(told(event.text || event.kind)))}</bdi>`;
   const what = `${did} ${count(event.count, "seat")} of`;
   return html`<${Who} client=${event.client} /> ${what} <b>${event.feature}</b>`;

@@ -47,7 +47,7 @@ export function Feature({ seats }) {
 function Held({ seats }) {
   const name = seats.feature;
   const search = (seesNames() && view.value.feature === name && view.value.user) || "";
-  const nobody = unused(seats) === seats.deployed ? "Nobody: all seats are free." : "Nobody.";
+  const nobody = unused(seats) === seats.deployed ? "Nobody: all seats are free." : "No program that is online.";
   return html`<div class="holders">
     <div class="title">
       <h3>Who has the seats</h3>

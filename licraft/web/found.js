@@ -64,7 +64,7 @@ export function Found({ search, field }) {
           atLeast=${holders.found?.truncated}
         />`,
       )}
-      ${!seesNames() && !other && html`<p>No feature or server has “${search}” in its name. Sign in to find people.</p>`}
+      ${!seesNames() && !other && html`<p>No feature or server has “${search}” in its name. This pool shows no names without a token, not even yours: sign in to find people.</p>`}
     </div>
     <${Asks} title="Asked for" all=${asks} />
     <${Waiters} all=${known.waits} withFeature />

@@ -9,6 +9,7 @@ import {
   READER,
   role,
   seesFiles,
+  seesNames,
   signedIn,
   signOut,
   tokenLost,
@@ -35,6 +36,7 @@ export function Header() {
   ].filter(Boolean);
   const signed = signedIn() && !tokenLost.value;
   const { name } = me.value;
+  const asks = seesNames() ? "Who are you, or what do you look for?" : "Find a feature or server";
   return html`<header>
     <b>${poolName()}</b>
     <span class="printed">${moment(asOf.value || undefined, { withYear: true })}</span>
@@ -48,8 +50,8 @@ export function Header() {
         </nav>
         <input
           type="search"
-          placeholder="Who are you, or what do you look for?"
-          aria-label="Who are you, or what do you look for?"
+          placeholder=${asks}
+          aria-label=${asks}
           maxlength="100"
           value=${find}
           onInput=${(event) => search(event.target.value)}

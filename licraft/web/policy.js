@@ -39,15 +39,17 @@ export function Rules({ name }) {
     ${more > 0 && html`<p class="soft small">and ${count(more, "other")}</p>`}${unread}`;
 }
 
-/** The whole policy; the rules that begin at the `lines` of the address are marked. */
+/** The whole policy; the rules at the `lines` of the address are marked. */
 export function Policy() {
   const asked = usePolicy();
   const { number, text = "" } = asked.found ?? {};
   const lines = text.trimEnd().split("\n");
+  const isInner = (at) => /^\s+[^-\s]/.test(lines[at - 1] || "");
   const marked = new Set();
   for (let at of (view.value.lines || "").split(",").map(Number)) {
+    while (at > 1 && isInner(at)) at--;
     do marked.add(at++);
-    while (at > 1 && /^\s+[^-\s]/.test(lines[at - 1] || ""));
+    while (at > 1 && isInner(at));
   }
   useEffect(() => {
     document.querySelector(".marked")?.scrollIntoView({ block: "center" });

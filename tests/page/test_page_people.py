@@ -379,6 +379,7 @@ def test_guests_see_as_much_as_the_settings_allow(look, pool):
     press(page, "Save")
     expect(guest.get_by_role("region", name="Who has seats of cad")).to_be_visible()
     expect(guest.locator(".open")).to_contain_text("Erika, 4711")
+    expect(guest.get_by_role("searchbox", name="Find a feature or server")).to_be_visible()
     expect(guest.locator(".denied")).to_contain_text("Somebody wanted 2 seats")
     expect(guest.locator("main")).not_to_contain_text(re.compile("ann|eve |not known"))
     settle(pool, public_names=True)

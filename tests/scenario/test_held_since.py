@@ -22,17 +22,19 @@ async def move(pool, token, to):
     raise AssertionError(f"the checkout never came to {to}")
 
 
-@pytest.mark.parametrize("why", ["drained", "drained after a restart of the other", "killed"])
-async def test_since_stays_when_a_checkout_moves(why):
+@pytest.mark.parametrize("restarted", ["", "beta", "gamma"])
+@pytest.mark.parametrize("why", ["drained", "killed"])
+async def test_since_stays_when_a_checkout_moves(why, restarted):
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 3})
         token = await take(pool, "alpha")
         first = (await holder(pool, "alpha")).granted_at
         await pool.advance(15.0)
-        if "restart" in why:
-            await pool.stop("beta")
-            pool.start("beta")
-            await pool.until(pool.serving, "beta is back")
+        if restarted:
+            await pool.stop(restarted)
+            pool.start(restarted)
+            await pool.until(pool.serving, "it is back")
+            await pool.advance(2.0)
         if why == "killed":
             pool.crash("alpha")
         else:

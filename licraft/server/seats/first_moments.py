@@ -1,16 +1,21 @@
 """Remembers when other servers granted their checkouts, for the day that one is adopted.
 
 A server that hands a checkout over tells its first moment. One that is down cannot, so its events
-have to. A checkout whose event this server has not heard begins anew when it is adopted.
+have to. For the time before its start, this server asks each other one once for its longest held
+checkouts. Any other checkout begins anew when it is adopted.
 """
 
 from __future__ import annotations
 
+import asyncio
 from collections import OrderedDict
 from datetime import datetime
 
 from licraft.monitoring.events import EventKind
+from licraft.replication.engine import EngineStatus
 from licraft.server.events.stream import Events, Told
+from licraft.server.seats.questions import Search
+from licraft.server.seats.reports import Reports
 
 MOST = 100_000
 """So many are remembered; the oldest is forgotten first."""
@@ -20,11 +25,28 @@ _ENDS = frozenset((EventKind.RETURNED, EventKind.EXPIRED, EventKind.REVOKED))
 class FirstMoments:
     """The moments at which the checkouts of other servers were granted."""
 
-    def __init__(self, events: Events) -> None:
+    def __init__(self, events: Events, reports: Reports) -> None:
         self._server = events.server
+        self._reports = reports
+        self._asked: dict[str, asyncio.Task[None]] = {}
         self._moments: OrderedDict[str, str | float] = OrderedDict()
         """By the checkout's id: a time as events have it, or seconds since 1970."""
         events.listeners.append(self._listen)
+
+    def tick(self, status: EngineStatus) -> None:
+        """Ask the servers that were not asked yet."""
+        for name in sorted(status.connected - self._asked.keys()):
+            self._asked[name] = asyncio.get_running_loop().create_task(self._learn(name))
+
+    def close(self) -> None:
+        """Stop asking."""
+        for asking in self._asked.values():
+            asking.cancel()
+
+    async def _learn(self, server: str) -> None:
+        for held in (await self._reports.listing(Search(server))).checkouts:
+            if held.id not in self._moments:
+                self.note(held.id, held.granted_at_s)
 
     def note(self, id: str, moment: str | float) -> None:
         """Remember the first moment of a checkout that another server has."""
