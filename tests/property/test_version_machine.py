@@ -382,15 +382,20 @@ def two_checkouts(pool: VersionMachine):
     pool.pause(2.0)
 
 
-def an_older_version(pool: VersionMachine):
+def all_of_one_version_are_taken(pool: VersionMachine):
     pool.license({2026: 2}, {})
+    pool.pause(2.0)  # No seat is granted until the pool has shrunk to the new license.
     pool.rush(2026, 4)
+    assert len(pool.programs) == 2
+
+
+def an_older_version(pool: VersionMachine):
+    all_of_one_version_are_taken(pool)
     pool.license({2025: 3, 2026: 2}, {})
 
 
 def somebody_waits(pool: VersionMachine):
-    pool.license({2026: 2}, {})
-    pool.rush(2026, 4)
+    all_of_one_version_are_taken(pool)
     pool.wait_for("alpha", 2026)
     pool.pause(0.3)
     pool.license({2025: 3, 2026: 2}, {})
