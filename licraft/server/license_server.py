@@ -165,7 +165,7 @@ class LicenseServer:
         grants.pass_on = lender.pass_on  # Seats that come free may be due to another server.
         self._borrower = borrower = Borrower(here, grants)
         self._reports = reports = Reports(here, grants)
-        self._moments = FirstMoments(events, reports)
+        self._moments = FirstMoments(events)
         self.moves = moves = Moves(name, grants, lease, proposer, clock, self._moments)
 
         # Its copy of the license file.
@@ -442,7 +442,7 @@ class LicenseServer:
         self.leader.tick(status)
         if self.lease.up:
             self._reports.tick(status)
-            self._moments.tick(status)
+            self._moments.tick(status, self.state, self._reports)
         self._news.tick(status)
         self.denials.tick()
         self.events.tick()

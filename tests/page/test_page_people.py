@@ -72,7 +72,7 @@ def test_somebody_whom_a_rule_shuts_out_is_not_taken_for_a_namesake(look, pool):
     found.get_by_role("combobox").select_option("x%2Fy ?&#")
     expect(found.locator(".now")).to_have_text("A seat is free now: start the program.")
     found.get_by_role("link", name="Line 4").click()
-    expect(page.locator(".marked").first).to_contain_text("for: an")
+    expect(page.locator(".marked")).to_contain_text(["deny: sim", "for: an", "say: ask"])
 
 
 @pytest.mark.long

@@ -11,6 +11,7 @@ import asyncio
 from collections import OrderedDict
 from datetime import datetime
 
+from licraft.core.state import PoolState
 from licraft.monitoring.events import EventKind
 from licraft.replication.engine import EngineStatus
 from licraft.server.events.stream import Events, Told
@@ -25,26 +26,28 @@ _ENDS = frozenset((EventKind.RETURNED, EventKind.EXPIRED, EventKind.REVOKED))
 class FirstMoments:
     """The moments at which the checkouts of other servers were granted."""
 
-    def __init__(self, events: Events, reports: Reports) -> None:
+    def __init__(self, events: Events) -> None:
         self._server = events.server
-        self._reports = reports
-        self._asked: dict[str, asyncio.Task[None]] = {}
+        self._met: set[str] = set()
+        self._asking: list[asyncio.Task[None]] = []
         self._moments: OrderedDict[str, str | float] = OrderedDict()
         """By the checkout's id: a time as events have it, or seconds since 1970."""
         events.listeners.append(self._listen)
 
-    def tick(self, status: EngineStatus) -> None:
-        """Ask the servers that were not asked yet."""
-        for name in sorted(status.connected - self._asked.keys()):
-            self._asked[name] = asyncio.get_running_loop().create_task(self._learn(name))
+    def tick(self, status: EngineStatus, state: PoolState, reports: Reports) -> None:
+        """Ask the servers that are met for the first time, unless the pool has no license yet."""
+        for name in sorted(status.connected - self._met):
+            self._met.add(name)
+            if state.license.sequence:
+                self._asking.append(asyncio.create_task(self._learn(name, reports)))
 
     def close(self) -> None:
         """Stop asking."""
-        for asking in self._asked.values():
+        for asking in self._asking:
             asking.cancel()
 
-    async def _learn(self, server: str) -> None:
-        for held in (await self._reports.listing(Search(server))).checkouts:
+    async def _learn(self, server: str, reports: Reports) -> None:
+        for held in (await reports.listing(Search(server))).checkouts:
             if held.id not in self._moments:
                 self.note(held.id, held.granted_at_s)
 
