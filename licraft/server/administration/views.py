@@ -294,8 +294,8 @@ class Views:
         """The checkouts of all servers or one; each server tells its own, if it answers.
 
         `search` is a part of the user's, host's or app's name. With a `limit` the longest held come
-        first, and the list goes on `from_s` its `next`. With `silent_s` it lists only programs that
-        were not heard for so long.
+        first; the answer's `next` is the `from_s` for the following ones. With `silent_s` it lists
+        only programs that were not heard for so long.
         """
         known = self._here.state.servers
         if server and server not in known:
@@ -303,7 +303,9 @@ class Views:
             return Problem(404, Code.NOT_FOUND, detail, field="server")
         names = [server] if server else list(known)
         most, sought = limit or LIST_LIMIT, search.casefold()
-        wanted = Search("", feature or "", user or "", sought, "", most, silent_s, from_s)
+        wanted = Search(
+            "", feature or "", user or "", sought, limit=most, silent_s=silent_s, from_s=from_s
+        )
         parts = await asyncio.gather(
             *(self._reports.listing(replace(wanted, server=name)) for name in names)
         )
@@ -322,7 +324,7 @@ class Views:
             lines.sort(key=itemgetter(0))
         listed = lines[:most]
         truncated = len(lines) > most or any(part.truncated for part in parts)
-        # A full list is whole up to its last time: each server has sent its first ones.
+        # Each server has sent its oldest checkouts, so none older than the last listed is missing.
         goes_on = truncated and 0 < limit == len(listed) and listed[-1][0] > from_s
         left_out = [part.total - len(part.checkouts) for part in parts if part.truncated]
         return AuthorizationList(

@@ -35,7 +35,7 @@ class FirstMoments:
         events.listeners.append(self._listen)
 
     def tick(self, status: EngineStatus, state: PoolState, reports: Reports) -> None:
-        """Ask the servers that are met for the first time, unless the pool has no license yet."""
+        """Ask each newly connected server for its checkouts; without a license there are none."""
         for name in sorted(status.connected - self._met):
             self._met.add(name)
             if state.license.sequence:
