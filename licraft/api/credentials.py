@@ -56,14 +56,14 @@ class _OldToken:
         """The same call, which first notes its caller."""
 
         def ask(server: LicenseServer, body: Any, parameters: Mapping[str, str]) -> Any:
-            self._note(CALLER.get(), getattr(getattr(body, "client", None), "host", ""))
+            self._note(CALLER.get(), _machine(server, body))
             return call.ask(server, body, parameters)
 
         return replace(call, ask=ask)
 
     def _note(self, address: str, host: str) -> None:
         known, _ = self._uses.pop(address, ("", 0.0))
-        self._uses[address] = host or known, time.time()  # A heartbeat names no machine.
+        self._uses[address] = host or known, time.time()
         if len(self._uses) > MAX_ADDRESSES:
             del self._uses[next(iter(self._uses))]
             self._truncated = True
@@ -128,6 +128,14 @@ class CredentialsInUse:
             for token in sorted(accepted, key=fingerprint)
         ]
         return Credentials(self.server, tokens, self.certificates, self.faults)
+
+
+def _machine(server: LicenseServer, body: Any) -> str:
+    """The machine that a request names, or that holds its first checkout; empty if unknown."""
+    if tokens := getattr(body, "tokens", None):
+        held = server.grants.record.find(tokens[0])
+        return held.client[2] if held else ""
+    return getattr(getattr(body, "client", None), "host", "")
 
 
 def _iso(wall_s: float) -> str:

@@ -210,7 +210,9 @@ def test_a_server_that_is_added_speaks_https_and_gets_the_next_token(old_pool):
     run(pool, "server", "add", "beta", f"127.0.0.1:{api}:{peer}", "--ca", "ca.crt")
     pool.urls["beta"] = f"https://127.0.0.1:{api}"
     trust(pool, "ca.crt")
-    assert "beta: does not run here" in run(pool, "deploy")
+    assert "beta: does not run here" in run(pool, "deploy", "beta")
+    # alpha's file lists beta now, and a restart has to wait for beta.
+    assert "beta not running: restart the others by" in run(pool, "deploy", status=3)
     pool.start("beta")
     pool.wait_ready("beta")
     run(pool, "token", "new", "client")
@@ -231,7 +233,7 @@ def test_a_token_is_changed_and_its_last_users_are_shown(make_pool):
     assert "no old token" in run(pool, "token", "users")
     assert "comes first" in run(pool, "token", "forget", "client", status=2)
     old = pool.client
-    seat = pool.checkout("beta")["token"]
+    seat = pool.checkout("beta", client={"host": "ws1"})["token"]
     assert pool.status_of("beta", seat) == "renewed"  # The server knows this head by now.
     said = run(pool, "token", "new", "client")
     new = text(pool, "client.token").split()[0]
@@ -255,7 +257,7 @@ def test_a_token_is_changed_and_its_last_users_are_shown(make_pool):
     for address, token in (("127.0.0.2", old), ("127.0.0.3", old), ("127.0.0.4", new)):
         checkout(address, token)  # The first two have the same head.
     assert users() == {
-        "127.0.0.1": ("client", "", "beta"),
+        "127.0.0.1": ("client", "ws1", "beta"),
         "127.0.0.2": ("client", "ws2", "gamma"),
         "127.0.0.3": ("client", "ws3", "gamma"),
     }
