@@ -110,6 +110,33 @@ def test_without_a_majority_no_seat_is_promised(look, pool):
     expect(page.locator(".person")).to_contain_text("may wait at beta")
 
 
+@pytest.mark.parametrize(
+    ("heard", "said"),
+    [
+        (["alpha", "beta"], "The others are choosing one, and grant seats meanwhile."),
+        (["alpha"], "alpha hears no majority, and soon grants no seats."),
+    ],
+)
+def test_without_a_leader_the_page_says_whether_one_can_be_chosen(look, pool, heard, said):
+    # A real pool is in this state for a second at most.
+    told = pool.get("alpha", "/v1/pool").body | {"leader": None}
+    for server in told["servers"]:
+        server["heard"] = server["name"] in heard
+    page = look(before=lambda page: page.route("**/v1/pool", lambda to: to.fulfill(json=told)))
+    expect(headline(page)).to_have_text(f"No server leads the pool. {said}")
+    expect(page.locator(".say")).to_contain_text(f"{len(heard)} of 3 servers heard.")
+
+
+def test_a_server_that_the_page_cannot_reach_is_called_neither_up_nor_down(look, pool):
+    page = look("#/", at="gamma")
+    expect(page.locator(".say")).to_contain_text("All 3 servers are up")
+    page.route(f"{pool.urls['gamma']}/**", lambda route: route.abort())
+    said = "gamma does not answer this page, and is not known to be down."
+    expect(page.locator(".say")).to_contain_text(said)
+    page.unroute_all()
+    expect(page.locator(".say")).to_contain_text("All 3 servers are up")
+
+
 def test_a_changed_token_is_named_and_the_typed_text_stays(look, pool):
     page, wall = look("#/", at="alpha"), look("#/?wall=1", at="alpha")
     expect(row(wall, "cad")).to_be_visible()
