@@ -1,0 +1,131 @@
+"""Real servers and programs of each release are upgraded to today's licraft, with seats held."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from support.processes import POOL, ServerPool, wait_for
+
+from licraft.client import Client
+
+pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+
+ROOT = Path(__file__).resolve().parents[2]
+SEATS, HELD = 30, 12
+"""Half of the held seats belong to programs of the release, half to today's."""
+PATIENCE_S = 60.0
+
+PROGRAMS = """
+import sys
+from licraft.client import Client
+
+token, *urls = sys.argv[1:]
+clients = [Client([url, *urls], token) for url in urls * 2]
+seats = [client.checkout("cad", wait=30) for client in clients]
+for question in sys.stdin:
+    print(sum(seat.valid for seat in seats), flush=True)
+for client in clients:
+    client.close()
+"""
+
+
+@pytest.fixture(params=["8784bca", "1d774c8"])
+def python(request, tmp_path):
+    """The command of a Python that has a release as its licraft."""
+    source, installed = tmp_path / "source.tar", tmp_path / "release"
+    archive = ["git", "-C", ROOT, "archive", "--prefix=licraft/", "--output", source, request.param]
+    if not shutil.which("git") or subprocess.run(archive, check=False).returncode:
+        pytest.skip("needs the history of the repository")  # A source package has none.
+    install = [sys.executable, "-m", "pip", "install", "--quiet", "--target", installed, source]
+    subprocess.run(["env", "LICRAFT_COMPILE=0", *install], check=True)
+    python = ["env", f"PYTHONPATH={installed}", sys.executable, "-P"]
+    assert run(python, "-c", "import licraft; print(licraft.__file__)").startswith(str(installed))
+    return python
+
+
+@pytest.fixture
+def pool(python, tmp_path):
+    """A pool whose files and license the release has written."""
+    pool = ServerPool(tmp_path / "pool", lease_s=2.0, ttl_s=15.0, on_disk=True)
+    folder, licraft = pool.directory, [*python, "-m", "licraft"]
+    shutil.rmtree(folder)
+    servers = [
+        f"--server={s.name}=127.0.0.1:{s.api_port}:{s.peer_port}" for s in pool.planned.values()
+    ]
+    run(licraft, "init", folder, "--pool", POOL, *servers)
+    pool.admin, pool.client = (
+        (folder / f"{role}.token").read_text().strip() for role in ("admin", "client")
+    )
+    run(licraft, "vendor", "keygen", tmp_path / "vendor")
+    shutil.copy(tmp_path / "vendor/vendor.pub", folder)
+    key, code = tmp_path / "vendor/vendor.key", tmp_path / "cad.code"
+    code.write_text(
+        run(licraft, "vendor", "code", "--key", key, "--feature=cad", f"--count={SEATS}")
+    )
+    file = run(licraft, "vendor", "file", "--sequence=1", "--pool", POOL, code)
+    (folder / "alpha.lic").write_text(file)
+    yield pool
+    print(pool.logs())
+    pool.close()
+
+
+def run(command, *words):
+    return subprocess.run([*command, *words], check=True, stdout=subprocess.PIPE, text=True).stdout
+
+
+def has_just_the_other_seats(pool, name):
+    """A server gets all seats that no program holds, from the others too, and not one more."""
+
+    def granted():
+        answer = pool.checkout(name, "cad", SEATS - HELD, wait=2)
+        return answer.status == 201 and answer
+
+    token = wait_for(granted, PATIENCE_S, f"{name} grants the other seats")["token"]
+    assert [pool.checkout(other).status for other in pool.names] == [409] * 3
+    assert pool.checkin(name, token)["released"]
+
+
+def test_no_seat_is_lost_and_none_is_granted_twice(python, pool):
+    def released(config):
+        return [*python, "-m", "licraft", "run", "--config", str(config)]
+
+    pool.start(run=released)
+    pool.wait_ready(within_s=PATIENCE_S)
+    pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
+    urls = [*pool.urls.values()]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with (
+        subprocess.Popen([*python, "-c", PROGRAMS, pool.client, *urls], **pipes) as programs,
+        Client(urls, pool.client) as client,
+    ):
+        seats = [client.checkout("cad", wait=30) for _ in range(HELD // 2)]
+
+        def valid():
+            print(file=programs.stdin, flush=True)
+            return int(programs.stdout.readline()) + sum(seat.valid for seat in seats)
+
+        assert valid() == HELD
+        # gamma goes back once; the leader is the last.
+        steps = [("gamma", None), ("beta", None), ("gamma", released), ("gamma", None)]
+        for restarted, command in [*steps, ("alpha", None)]:
+            pool.stop(restarted)
+            pool.start(restarted, run=command)
+            pool.wait_ready(within_s=PATIENCE_S)
+            for name in pool.names:
+                has_just_the_other_seats(pool, name)
+            wait_for(lambda: len(pool.holders("beta")) == HELD, PATIENCE_S, "all are listed")
+            assert valid() == HELD
+
+        def names_the_pool():
+            return pool.licraft("pool", "set", "--name", "Acme").returncode == 0
+
+        wait_for(names_the_pool, PATIENCE_S, "the pool commits a command of today's version")
+        pool.kill(*pool.names)
+        pool.start()
+        pool.wait_ready(within_s=PATIENCE_S)
+        has_just_the_other_seats(pool, "alpha")
+        wait_for(lambda: valid() == HELD, 5, "all seats are held after a restart of all servers")
+    assert programs.returncode == 0
+    wait_for(lambda: not pool.holders("beta"), PATIENCE_S, "all seats are back")
