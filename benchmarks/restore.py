@@ -1,0 +1,65 @@
+"""How long from the file of `licraft pool save` to the first seat, when all machines are lost?
+
+Three real servers at default settings are saved and killed, and their folder is deleted. The clock
+runs over the steps of "Restore the pool" in docs/operations.rst, without ssh, until a program that
+was connected to the lost pool has a seat.
+
+Usage: python -m benchmarks.restore [--runs 3] [--json FILE]
+"""
+
+from __future__ import annotations
+
+import shutil
+import statistics
+import subprocess
+import sys
+import time
+
+from benchmarks.figures import options_of, show
+from benchmarks.systems import FEATURE, SEATS, licraft_servers, wait_until_deployed
+from licraft.client import Client
+
+
+def _pool(*words: object) -> None:
+    command = [sys.executable, "-m", "licraft", "pool", *map(str, words)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode:
+        sys.exit(done.stderr)
+
+
+def _restore() -> float:
+    """Lose a pool and restore it; returns the seconds until the first seat."""
+    with (
+        licraft_servers(3, {FEATURE: SEATS}) as pool,
+        Client([*pool.urls.values()], pool.client_token) as program,
+    ):
+        file, at = pool.folder.with_name("saved.tgz"), f"--server={pool.urls['alpha']}"
+        program.checkout(FEATURE)
+        _pool("save", file, "--dir", pool.folder, at)
+        for node in pool.nodes.values():
+            node.kill()
+        shutil.rmtree(pool.folder)
+
+        began_s = time.perf_counter()
+        _pool("restore", file, "--into", pool.folder)
+        for node in pool.nodes.values():
+            node.start()
+        wait_until_deployed(pool, {})
+        _pool("restore", file, at)
+        program.checkout(FEATURE, wait=60)
+        return time.perf_counter() - began_s
+
+
+def main() -> None:
+    """Measure, print the table, write the JSON."""
+    parser = options_of(__doc__)
+    parser.add_argument("--runs", type=int, default=3)
+    options = parser.parse_args()
+    times_s = [_restore() for _ in range(options.runs)]
+    row = ["3 servers", *(f"{of(times_s):.1f}" for of in (statistics.median, min, max))]
+    what = "Seconds from the saved file to the first seat."
+    show(options, what, ["pool", "median", "least", "most"], [row], times_s)
+
+
+if __name__ == "__main__":
+    main()
