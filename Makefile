@@ -100,12 +100,13 @@ chaos: .venv/dev.stamp
 
 # licraft and all that it needs, for machines that reach no package index. The wheels are for
 # PYTHON's version and this kind of machine; docs/packages.rst has those for others.
+# Without --use-pep517 the pip of Debian 12 cannot build PySyncObj, which comes as source.
 WHEELS ?= build/wheels
 
 wheels:
 	@rm -rf build/lib clients/python/build $(WHEELS)/*.whl
 	@$(PYTHON) -m venv --clear build/python
-	@build/python/bin/python -m pip wheel --quiet --disable-pip-version-check \
+	@build/python/bin/python -m pip wheel --quiet --disable-pip-version-check --use-pep517 \
 	  --wheel-dir $(WHEELS) . $(wildcard ./clients/python)
 	@rm -r build/python
 	@echo "pip install --no-index --find-links $(WHEELS) licraft"
