@@ -414,7 +414,8 @@ class Connection:
         self._shared.send(self.transport, self._shared.head(answer, last=not request.keep_alive))
         self._shared.flush()
         async for part in answer.more:
-            if self._closed:
+            # A write that fails closes the transport a turn of the loop before `connection_lost`.
+            if self._closed or self.transport.is_closing():
                 break
             if part:
                 self.transport.write(b"%x\r\n%b\r\n" % (len(part), part))

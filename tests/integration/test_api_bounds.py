@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import socket
 from dataclasses import replace
 
 import pytest
@@ -312,6 +313,24 @@ async def test_a_stream_waits_for_its_reader():
         assert service.parts > before
         wire.close()
         await until(lambda: not server._shared.tasks)
+
+
+async def test_a_stream_that_never_waits_ends_when_its_reader_has_gone():
+    class Talkative(FakeLicenseServer):
+        parts = 0
+
+        async def _events(self, last):
+            reader.close()
+            while self.parts < 10_000:
+                self.parts += 1
+                yield b"x" * 65536
+
+    service = Talkative()
+    async with serving(service) as server:
+        reader = socket.create_connection(("127.0.0.1", server.port))
+        reader.sendall(request("GET", "/v1/events"))
+        await until(lambda: service.parts and not server._shared.tasks)
+        assert service.parts < 1000
 
 
 def test_a_client_that_goes_away_cancels_its_waiting_request():
