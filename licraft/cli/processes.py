@@ -334,11 +334,12 @@ class _Crew:
     def _ended(self, process: _Process) -> None:
         """Decide whether a server that has ended is started again, and when."""
         status = os.waitstatus_to_exitcode(os.waitpid(process.pid, 0)[1])
+        refused = status == USAGE and not process.ready
         process.pid, process.ready = 0, False
         name, how = process.settings.server, outcome(status)
         if self._stopping:
-            # It may not have listened to signals yet.
-            well = status in (0, -signal.SIGTERM, -signal.SIGINT)
+            # It may not have listened to signals yet, or its start may have failed before the stop.
+            well = refused or status in (0, -signal.SIGTERM, -signal.SIGINT)
             self._status = self._status or (0 if well else abs(status))
         elif status == USAGE:
             process.status = status

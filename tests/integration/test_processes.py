@@ -260,6 +260,25 @@ def test_a_pool_takes_no_tenth_server(machines):
     wait_for(lambda: message in said(pool, "alpha"), 10, message)
 
 
+def test_a_stop_is_orderly_though_a_server_is_refused_in_that_moment(machines):
+    pool = machines({"alpha": 2})
+    up(pool, 2)
+    pool.stop("alpha")
+    token = pool.directory / "admin.token"
+    token.unlink()
+    start(pool, "alpha", 2)
+    parent = pool.processes["alpha"].process
+    family = Path(f"/proc/{parent.pid}/task/{parent.pid}/children")
+    wait_for(lambda: said(pool, "alpha").count("admin.token") >= 2, 30, "both wait for the file")
+    pids = [*map(int, family.read_text().split())]
+    pool.pause("alpha")
+    token.write_text(pool.client)
+    wait_for(lambda: not any(map(runs, pids)), 30, "both have ended")
+    parent.terminate()
+    pool.resume("alpha")
+    assert parent.wait(15) == 0
+
+
 def test_a_configuration_that_cannot_be_used_ends_all(machines):
     pool = machines({"alpha": 2})
     up(pool, 2)
