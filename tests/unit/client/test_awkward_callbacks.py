@@ -129,7 +129,7 @@ class Program(logging.Handler):
         garbage = [Garbage(self.at("finalizer"))]
         with suppress(ClientError):
             client._call(lambda _: self._collect(garbage))
-        self._pool.line.cut = True
+        self._pool.line.cut = not client._closed  # Its seats may be on their way back.
         self._wait(7.0)
         self._pool.line.cut = False
         self._wait(3.0)
@@ -153,6 +153,10 @@ class Program(logging.Handler):
         garbage.clear()
 
     def _check(self, other):
+        # In the client's own thread `close()` only begins to give the seats back.
+        until_s = time.monotonic() + WAITS_S
+        while self.client._closed and self._pool.in_use() and time.monotonic() < until_s:
+            time.sleep(0.01)
         held, used = {seat.id for seat in self.taken if seat.valid}, self._pool.in_use()
         self._expect(held == used, f"{len(held)} checkouts are held, {len(used)} are in use")
         renewed = self.client._closed or other.remaining > TTL_S / 2
@@ -160,9 +164,8 @@ class Program(logging.Handler):
         self._expect(len(self.told) == other.lost, f"a loss is told {len(self.told)} times")
         began_s = time.monotonic()
         self.client.close()
-        while self._pool.in_use() and time.monotonic() < began_s + CLOSED_S:
-            time.sleep(0.01)  # A callback may have begun to close the client.
-        self._expect(time.monotonic() < began_s + CLOSED_S, "close() does not end, or leaves seats")
+        ended = time.monotonic() < began_s + CLOSED_S and not self._pool.in_use()
+        self._expect(ended, "close() does not end, or leaves seats")
 
     def _expect(self, right, otherwise):
         if not right:
