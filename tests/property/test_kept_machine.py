@@ -10,8 +10,9 @@ from dataclasses import dataclass, field, replace
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
+from support.mutants import notices
 from support.pools import CAD
-from support.profiles import examples, notices
+from support.profiles import examples
 from support.strategies import NOBODY
 from test_table_machine import TableMachine, servers, some
 

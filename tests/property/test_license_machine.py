@@ -25,8 +25,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from license_codes import CODES, KEYS, WRITTEN, of_one_vendor, some_rows, some_shares, written
 from license_oracle import NOTHING, Code, File, LicenseOracle, Share
+from support.mutants import notices
 from support.pools import NAMES, TODAY, form, noon
-from support.profiles import examples, notices
+from support.profiles import examples
 from support.strategies import servers
 
 from licraft.core import license as core_license

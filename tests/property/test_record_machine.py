@@ -16,8 +16,9 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from record_oracle import RecordOracle, Request
+from support.mutants import notices
 from support.pools import ALPHA, FEATURES, licensed
-from support.profiles import examples, notices
+from support.profiles import examples
 from support.strategies import clients, features, record_ids, record_pauses_s, seats
 
 from licraft.core.commands import Reason

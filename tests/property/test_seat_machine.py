@@ -17,8 +17,9 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from seat_oracle import Account, DumbPool
+from support.mutants import notices
 from support.pools import NAMES
-from support.profiles import examples, notices
+from support.profiles import examples
 from support.strategies import servers
 
 from licraft.client import heartbeats

@@ -12,8 +12,9 @@ from dataclasses import replace
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
+from support.mutants import notices
 from support.pools import CAD, NAMES, Pool, code, licensed
-from support.profiles import examples, notices
+from support.profiles import examples
 from support.strategies import NOBODY, bounds, few, late, seats
 from table_oracle import Holders, Numbers
 

@@ -9,8 +9,9 @@ from collections.abc import Callable
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
+from support.mutants import notices
 from support.pools import NAMES
-from support.profiles import examples, notices
+from support.profiles import examples
 from support.waiting_clients import Crowd, Waiter
 
 from licraft.core.rules import pool_clock
