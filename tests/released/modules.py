@@ -12,7 +12,6 @@ import functools
 import importlib
 import inspect
 import logging
-import pkgutil
 import re
 import sys
 import typing
@@ -37,7 +36,11 @@ WHOLE = (
     "licraft.vendor.paste",
     "licraft.vendor.wording",
 )
-"""Modules whose names are held with their arguments; of the others the names alone."""
+"""The public modules. The manifest records all their public names, with signatures.
+
+The manifest also lists internal modules of `licraft.client` from the first two releases. Their
+recorded names must stay importable, but no new modules or names are added to them.
+"""
 
 Entry = dict[str, Any]
 Manifest = dict[str, dict[str, Entry]]
@@ -50,16 +53,16 @@ _PROTOCOLS = re.compile("__a?(enter|exit|iter|next)__|__(await|bool|call|contain
 
 def describe(released: Mapping[str, Mapping[str, Entry]] | None = None) -> Manifest:
     """Today's public names; `released` ones are looked for wherever their module has them from."""
-    client = importlib.import_module("licraft.client")
-    inside = [f"licraft.client.{found.name}" for found in pkgutil.iter_modules(client.__path__)]
     manifest: Manifest = {}
-    for name in sorted({*WHOLE, *inside, *(released or ())}):
+    for name in sorted({*WHOLE, *(released or ())}):
         try:
             module = importlib.import_module(name)
         except ModuleNotFoundError:
             continue
         known = (released or {}).get(name, {})
-        names = {*_public(module), *(key.partition(".")[0] for key in known)}
+        names = {key.partition(".")[0] for key in known}
+        if name in WHOLE:
+            names.update(_public(module))
         manifest[name] = {}
         for each in sorted(names):
             if hasattr(module, each):
