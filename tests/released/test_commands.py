@@ -82,7 +82,7 @@ def test_an_old_name_that_is_forgotten_is_found(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.delitem(old_names.OLD_OPTIONS, "offline return")
     assert commands.broken(RELEASED, commands.describe(RELEASED)) == [
         "licraft checkin: there is no such command",
-        "licraft offline return --for is gone",
+        "licraft offline return --text, --for is gone",
     ]
 
 
