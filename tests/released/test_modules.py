@@ -6,13 +6,47 @@ import copy
 
 import pytest
 
-from released import modules, text
+from released import modules, reachable, text
 
 RELEASED: modules.Manifest = text.read("modules")
 
 
 def test_programs_find_what_they_import() -> None:
     assert modules.broken(RELEASED, modules.describe(RELEASED)) == []
+
+
+def test_everything_that_the_docs_import_is_public():
+    """If this fails, add the module to `modules.WHOLE` or import the name from a public module."""
+    documents = "\n".join(path.read_text("utf-8") for path in reachable.DOCUMENTS)
+    assert "from licraft.offline.by_hand import" in documents
+    assert reachable.unlisted_imports(documents, modules.describe(RELEASED)) == []
+
+
+def test_every_type_that_the_client_returns_is_public():
+    """If this fails, export the type from a module in `modules.WHOLE`."""
+    assert reachable.unlisted_types(modules.describe(RELEASED)) == []
+
+
+def test_an_internal_import_in_the_docs_is_found():
+    document = """
+        import licraft.server
+        from licraft.client import Client, Internal as Other
+        from licraft.core.state import (
+            PoolState,
+        )
+    """
+    assert reachable.unlisted_imports(document, RELEASED) == [
+        "licraft.client.Internal",
+        "licraft.core.state.PoolState",
+        "licraft.server",
+    ]
+
+
+def test_a_returned_type_that_is_not_public_is_found():
+    """The client imports BookingView only for type checkers; BookedFeature is in its fields."""
+    manifest = {name: names for name, names in RELEASED.items() if name != "licraft.bookings"}
+    missing = [name.rpartition(".")[2] for name in reachable.unlisted_types(manifest)]
+    assert missing == ["BookedFeature", "BookingView"]
 
 
 BEFORE = "(feature, count=1, *, wait=0.0)"
