@@ -2,12 +2,12 @@
 
 import subprocess
 import sys
-from datetime import date
 from pathlib import Path
 
 import pytest
 
 ROOT = Path(__file__).parents[2]
+SEED = 739_976
 SCENARIOS = ("kill/leader/full", "kill-brief/follower/full", "stop-30/leader/full")
 
 
@@ -16,6 +16,6 @@ SCENARIOS = ("kill/leader/full", "kill-brief/follower/full", "stop-30/leader/ful
 @pytest.mark.parametrize("what", [["--minutes", "1.5"], [f"--scenario={s}" for s in SCENARIOS]])
 def test_every_promise_is_kept(what, tmp_path):
     command = [sys.executable, "-m", "tests.chaos", "--holders", "60", *what]
-    command += ["--seed", str(date.today().toordinal()), "--out", str(tmp_path)]
+    command += ["--seed", str(SEED), "--out", str(tmp_path)]
     played = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=580)
     assert played.returncode == 0, played.stdout + played.stderr

@@ -23,8 +23,6 @@ COMPARE = {
 @pytest.mark.parametrize("page", COMPARE)
 def test_a_page_for_look_up_has_what_exists(page: str) -> None:
     path = DOCS / f"{page}.rst"
-    if not path.exists():
-        pytest.skip("still to be written")
     assert COMPARE[page](path.read_text(encoding="utf-8")) == []
 
 

@@ -221,12 +221,14 @@ def test_the_clicked_row_stays_under_the_pointer(look):
 
 
 def test_on_paper_there_are_bars_and_no_buttons(look):
+    # The browser's time zone may be in another year than UTC, and the year may end meanwhile.
+    years = "|".join(str((datetime.now(UTC) + timedelta(days)).year) for days in (-1, 1))
     page = look()
     expect(row(page, "cad")).to_be_visible()
     page.emulate_media(media="print")
     try:
         expect(page.locator("button:visible, input:visible")).to_have_count(0)
-        expect(page.locator("header")).to_contain_text(str(datetime.now(UTC).year))
+        expect(page.locator("header")).to_contain_text(re.compile(years))
         expect(page.locator(".bar s").first).to_have_css("print-color-adjust", "exact")
     finally:
         page.emulate_media(media="screen")

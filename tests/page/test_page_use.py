@@ -8,7 +8,7 @@ from pathlib import Path
 from unittest.mock import ANY
 
 import pytest
-from support.invented_year import FORMULA, SEATS, server_with, today, year
+from support.invented_year import FORMULA, SEATS, server_with, today, wait_if_near_midnight, year
 
 from licraft.licensing.codes import make_code
 from page.browser import chromium, missing
@@ -183,7 +183,32 @@ def test_it_asks_for_a_better_token_and_goes_on_after_a_gap_in_the_network(look,
 
 
 @pytest.mark.long
+def test_a_week_and_18_months_are_sorted_and_saved_as_json(look):
+    page = look("#/use?span=7d")
+    week = page.get_by_role("img", name="cad, by day")
+    assert len(re.findall("Mon|Tue|Wed|Thu|Fri|Sat|Sun", week.text_content())) == 8
+    expect(page.get_by_role("region", name=re.compile("^Denied, "))).to_contain_text("user20")
+    page.get_by_role("link", name="18 months").click()
+    page.get_by_role("img", name="cad, by month").wait_for()
+    for _ in range(2):
+        page.get_by_role("button", name="Paid for").click()
+    expect(page.get_by_role("region", name="Features").locator("td.what")).to_have_text(
+        ["sim", "cad", "mesh"]
+    )
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Save as JSON: Features").click()
+    saved = json.loads(Path(download.value.path()).read_text())
+    year, month, day = map(int, saved["first"].split("-"))
+    assert (12 * (today().year - year) + today().month - month, day) == (17, 1)
+    assert {use["feature"]: use["licensed"] for use in saved["features"]} == SEATS
+
+
+# These tests start their own servers and may wait past midnight, so they come last.
+
+
+@pytest.mark.long
 def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, tmp_path):
+    wait_if_near_midnight()
     many = {f"com.example.suite.simulation.nonlinear.solver-{n}": 1500 for n in range(1997)}
     time = f"{today() - timedelta(1)}T20:00:00Z"
     text = "usage-000007-2026-03-01.jsonl.gz cannot be read: it is damaged"
@@ -211,27 +236,6 @@ def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, t
         assert sheets(page) == 1
     finally:
         pool.close()
-
-
-@pytest.mark.long
-def test_a_week_and_18_months_are_sorted_and_saved_as_json(look):
-    page = look("#/use?span=7d")
-    week = page.get_by_role("img", name="cad, by day")
-    assert len(re.findall("Mon|Tue|Wed|Thu|Fri|Sat|Sun", week.text_content())) == 8
-    expect(page.get_by_role("region", name=re.compile("^Denied, "))).to_contain_text("user20")
-    page.get_by_role("link", name="18 months").click()
-    page.get_by_role("img", name="cad, by month").wait_for()
-    for _ in range(2):
-        page.get_by_role("button", name="Paid for").click()
-    expect(page.get_by_role("region", name="Features").locator("td.what")).to_have_text(
-        ["sim", "cad", "mesh"]
-    )
-    with page.expect_download() as download:
-        page.get_by_role("button", name="Save as JSON: Features").click()
-    saved = json.loads(Path(download.value.path()).read_text())
-    year, month, day = map(int, saved["first"].split("-"))
-    assert (12 * (today().year - year) + today().month - month, day) == (17, 1)
-    assert {use["feature"]: use["licensed"] for use in saved["features"]} == SEATS
 
 
 @pytest.mark.long

@@ -6,12 +6,13 @@ Of `mesh` 27 of 40 are used, on Mondays; `sim` fits. Yesterday a policy denied c
 
 import itertools
 import shutil
+import signal
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
+from time import sleep
 
 import msgspec
-import pytest
 
 from licraft.monitoring.events import EventKind, PoolEvent, SeatChange
 from licraft.server.events.usage_files import UsageFiles
@@ -23,11 +24,27 @@ FORMULA = '=HYPERLINK("x")<img src=x onerror="window.hit=1">'
 """The name of a user whom `cad` was denied yesterday."""
 _BOUGHT = 150
 """So many days ago `cad` got its 20 seats; before that it had 15."""
+_NEEDED = timedelta(minutes=10)
+"""How long the tests that share one server may need the date to stay the same."""
 
 
 def today() -> date:
     """The day in UTC."""
     return datetime.now(UTC).date()
+
+
+def wait_if_near_midnight() -> None:
+    """Wait for the next day in UTC if "yesterday" could change while the tests run.
+
+    pytest-timeout's alarm is paused meanwhile, because the wait may exceed a test's timeout.
+    """
+    day = (datetime.now(UTC) + _NEEDED).date()
+    left_s, _ = signal.setitimer(signal.ITIMER_REAL, 0)
+    try:
+        while today() < day:
+            sleep(1)
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, left_s)
 
 
 def year(days: int = 365) -> Iterator[bytes]:
@@ -76,9 +93,11 @@ def _day(ago: int, morning: datetime) -> Iterator[tuple[int, EventKind, dict]]:
 def server_with(
     directory: Path, lines: Iterable[bytes], seats: Mapping[str, int] = SEATS, **start: str
 ) -> ServerPool:
-    """A running pool of one, in UTC, that has always had these seats; the caller closes it."""
-    if (datetime.now(UTC) + timedelta(minutes=5)).date() > today():
-        pytest.skip("yesterday would be another day before the test ends")
+    """A running pool of one, in UTC, that has always had these seats; the caller closes it.
+
+    A caller that computes `lines` in advance calls `wait_if_near_midnight` before it does so.
+    """
+    wait_if_near_midnight()
     pool = ServerPool(directory, 1, ttl_s=120.0)
     pool.environ["TZ"] = "UTC"
     try:

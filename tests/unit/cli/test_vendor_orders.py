@@ -53,28 +53,28 @@ CAD = ("--feature", "cad", "--count", "5")
 
 def test_a_renewal_names_the_old_code_and_neither_doubles_nor_loses_a_seat():
     terms = ("--pool-key", POOL_KEY, "--option", "module=flow", "--option", "overdraft=2")
-    old, _ = made(*CAD, *terms, "--id", "order-9", "--expires", "2030-12-31")
+    old, _ = made(*CAD, *terms, "--id", "order-9", "--expires", "2130-12-31")
     Path("old.code").write_text(old.code)
     renew = ("--renews", "old.code", "--expires", "365d")
     new, doubts = made(*renew)
     assert doubts == []
-    assert (new.starts, new.expires) == (date(2031, 1, 1), date(2031, 12, 31))
+    assert (new.starts, new.expires) == (date(2131, 1, 1), date(2131, 12, 31))
     assert (new.count, new.pool_key, new.options[:2]) == (5, POOL_KEY, old.options[:2])
-    days = [date(2030, 12, 30) + timedelta(days=n) for n in range(4)]
+    days = [date(2130, 12, 30) + timedelta(days=n) for n in range(4)]
     assert [seats(day, old, new) for day in days] == [5, 5, 5, 5]
     assert made(*renew)[0] == new  # Mailed twice it adds nothing.
     order = json.dumps({"renews": old.code, "expires": "365d"})
     assert run("sign", "--key", "vendor.key", stdin=order).stdout.strip() == new.code
-    more, _ = made("--renews", new.code, "--expires", "2032-12-31", "--count", "8")
-    assert (more.id, more.count) == ("order-9:2032-12-31", 8)
-    assert seats(date(2032, 1, 1), old, new, more) == 8
+    more, _ = made("--renews", new.code, "--expires", "2132-12-31", "--count", "8")
+    assert (more.id, more.count) == ("order-9:2132-12-31", 8)
+    assert seats(date(2132, 1, 1), old, new, more) == 8
 
 
 def test_what_cannot_be_renewed_is_refused():
-    old, _ = made(*CAD, "--expires", "2030-12-31")
+    old, _ = made(*CAD, "--expires", "2130-12-31")
     foreign = licraft.vendor.make_code(generate(), feature="cad", count=900)
     for arguments, message in (
-        (["--renews", old.code], "the old code ends on 2030-12-31: say when the new one does"),
+        (["--renews", old.code], "the old code ends on 2130-12-31: say when the new one does"),
         (["--renews", foreign], "was not signed by this key"),
         (["--renews", old.code, "--feature", "sim", "--expires", "9d"], "the old code is for cad"),
         (["--feature", "cad"], "Missing option '--count'"),
@@ -89,17 +89,18 @@ def test_a_code_that_adds_up_says_how_to_renew_one():
         return run("code", "--key", "vendor.key", *CAD, *arguments).stderr
 
     assert "beside those of other codes (to renew one, name it: --renews CODE)" in effect()
-    assert "--renews" not in effect("--starts", "2030-01-01") + effect("--replaces", "order-9")
+    assert "--renews" not in effect("--starts", "2130-01-01") + effect("--replaces", "order-9")
     assert effect("--json") == ""
 
 
 def test_a_term_is_so_many_whole_days():
-    today = datetime.now(UTC).date()
-    assert made(*CAD, "--expires", "30d")[0].expires == today + timedelta(days=30)
-    assert made(*CAD, "--starts", "2030-01-01", "--expires", "52w")[0].expires == date(2030, 12, 30)
-    order = {"feature": "cad", "count": 1, "starts": "2030-02-01", "expires": "28d", "id": "a"}
+    before = datetime.now(UTC).date()
+    expires = made(*CAD, "--expires", "30d")[0].expires
+    assert before <= expires - timedelta(days=30) <= datetime.now(UTC).date()
+    assert made(*CAD, "--starts", "2130-01-01", "--expires", "52w")[0].expires == date(2130, 12, 30)
+    order = {"feature": "cad", "count": 1, "starts": "2130-02-01", "expires": "28d", "id": "a"}
     done = run("sign", "--key", "vendor.key", stdin=json.dumps(order))
-    assert (read_code(done.stdout, ()).expires, done.stderr) == (date(2030, 2, 28), "")
+    assert (read_code(done.stdout, ()).expires, done.stderr) == (date(2130, 2, 28), "")
     for text in ("30", "36h", "0d", "30x", "99999999d"):
         done = run("code", "--key", "vendor.key", *CAD, "--expires", text)
         assert (done.exit_code, "expected YYYY-MM-DD" in done.stderr) == (2, True)
