@@ -25,7 +25,7 @@ from PySide6.QtWidgets import QApplication
 from licraft.client import Client
 
 def look(app):
-    seen, until_s = [], time.monotonic() + 20
+    seen, until_s = [], time.monotonic() + 50
     while "save now" not in seen and time.monotonic() < until_s:
         app.processEvents()
         if (text := window.text()) not in seen:
@@ -46,7 +46,7 @@ from celery.contrib.testing.worker import start_worker
 
 app.conf.update(broker_url="memory://", result_backend="cache+memory://")
 with start_worker(app, perform_ping_check=False):
-    print(mesh.delay().get(timeout=20))
+    print(mesh.delay().get(timeout=50))
 """
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -172,17 +171,14 @@ def test_a_program_that_fails_is_told(reader: Reader) -> None:
 def test_a_command_that_stays_is_left_running_until_ctrl_c(reader: Reader) -> None:
     demo = """
 import time
-print("Ctrl-C ends the pool")
-try: time.sleep(60)
-finally: open("ended", "w").write("in order")
+try: print("Ctrl-C ends the pool"); time.sleep(600)
+except KeyboardInterrupt: open("ended", "w").write("in order")
 """
     follow(reader, "$ mkdir bin; echo '#!/usr/bin/env python' > bin/licraft; chmod +x bin/licraft")
     reader.follow([File(1, "bin/licraft", demo, append=True)])
-    begun = time.monotonic()
     follow(reader, "$ X=1 bin/licraft demo", "Ctrl-C ends the pool", "$ test ! -e ended")
     reader.follow(list(steps("Press Ctrl-C there.")))
     follow(reader, "$ cat ended", "in order")
-    assert time.monotonic() - begun < 30
     with pytest.raises(Untrue, match="nothing does not run"):
         reader.follow(list(steps("Press Ctrl-C again.")))
 

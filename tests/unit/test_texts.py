@@ -1,7 +1,6 @@
 """Texts of people: the same words are read however they were saved, or the file and line named."""
 
 import codecs
-import time
 from contextlib import suppress
 
 import pytest
@@ -12,6 +11,7 @@ from licraft.errors import LicenseError, TextError
 from licraft.licensing.codes import read_code
 from licraft.licensing.paste import split_codes
 from licraft.texts import composed, decode, headings, mended, pem, read_text, tokens
+from licraft.wire import MAX_LICENSE_BYTES
 from licraft.yaml_text import YamlFault, read_yaml
 
 WORDS = "pool: acme\nname: Zoë\n"
@@ -117,13 +117,15 @@ def test_mending_keeps_the_number_of_lines_and_finds_whole_blocks_only(text):
 @pytest.mark.parametrize(
     "piece", [*PIECES, "LIC1.a.", "LIC1.eyJ ", KEY, "x" * 50 + "\n", "a:\n", "> \n"]
 )
-def test_time_grows_no_faster_than_the_text(piece):
-    text = piece * (400_000 // len(piece))
-    begun = time.process_time()
+def test_repetitive_text_causes_no_catastrophic_backtracking(piece):
+    """A pattern that scans the rest of the text at each piece runs into the test timeout.
+
+    It would take about 10**11 steps: longer pieces occur less often, so their text is longer.
+    """
+    size = min(int(450_000 * len(piece) ** 0.5), MAX_LICENSE_BYTES)
+    text = piece * (size // len(piece))
     for read in (mended, pem, split_codes):
         read(text)
-    # A tenth of this is what it takes; of processor time, so that a busy machine does not count.
-    assert time.process_time() - begun < 5.0
 
 
 TOKEN, OTHER = "0123456789abcdef" * 4, "fedcba9876543210" * 4

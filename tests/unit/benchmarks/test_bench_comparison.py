@@ -3,6 +3,7 @@
 import os
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -55,7 +56,7 @@ def test_a_median_keeps_the_errors_of_all_runs():
 
 @pytest.mark.parametrize("ended", [False, True])
 def test_processor_time_is_that_of_children_too(ended):
-    before_s = processor_s([os.getpid()])
+    began_s, before_s = time.monotonic(), processor_s([os.getpid()])
     busy = "import time\nwhile time.process_time() < 0.2: pass\nprint(flush=True); input()"
     command = [sys.executable, "-c", busy]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
@@ -63,4 +64,6 @@ def test_processor_time_is_that_of_children_too(ended):
         child.stdout.readline()
         if ended:
             child.communicate(b"\n")
-        assert 0.15 < processor_s([os.getpid()]) - before_s < 2.0
+        used_s = processor_s([os.getpid()]) - before_s
+        # More than all cores can deliver would mean a wrong unit; 0.1 s allows for rounding.
+        assert 0.15 < used_s < (time.monotonic() - began_s) * os.cpu_count() + 0.1

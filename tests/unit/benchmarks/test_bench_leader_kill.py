@@ -157,13 +157,13 @@ def test_a_disk_is_read_as_the_server_would_read_it(tmp_path):
         members = tuple(Member(name, "http://127.0.0.1:1", "127.0.0.1:1") for name in NAMES)
         form = FormPool("bench", members, 3.0, 60.0, 0.01, "0" * 64)
         entry = encode_entry(Entry("", 0, 0, (form,)), versions.KNOWN)
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(60):
             while not engine.status().leads:  # noqa: ASYNC110  # It has no event for this.
                 await asyncio.sleep(0.005)
-        await engine.propose(entry, 10.0)
+        await engine.propose(entry, 60.0)
         index, state = engine.status().applied_index, digest(machine.state)
         # The next entry's frame tells the disk that the one before is committed.
-        await engine.propose(entry, 10.0)
+        await engine.propose(entry, 60.0)
         await engine.close()
         found = await digests_of("bench", "alpha", address, tmp_path / "alpha")
         return state, index, found

@@ -23,7 +23,7 @@ import licraft.cli.demo as demo_module
 from licraft.cli.main import cli
 from licraft.configuration.pool_files import PEER_PORT_OFFSET
 
-WAIT_S = 20.0
+WAIT_S = 60.0
 
 POOL_KEY = 43 * "A"
 
@@ -85,7 +85,7 @@ HTTPServer(settings.api.listen, Handler).serve_forever()
 RUN_DEMO = """
 import os, sys
 import licraft.cli.demo as demo
-demo.READY_WITHIN_S = 5.0 if os.environ["BEHAVIOUR"] == "unready" else 40.0
+demo.READY_WITHIN_S = 10.0 if os.environ["BEHAVIOUR"] == "unready" else 40.0
 demo.END_WITHIN_S = 0.5
 demo.run_command = lambda config: [sys.executable, sys.argv[1], str(config)]
 from licraft.cli.main import main

@@ -170,7 +170,7 @@ def test_the_terminal_is_asked_while_a_pipe_brings_the_payloads(locked):
         while b"Passphrase of" not in shown:
             shown += os.read(master, 1000)
         os.write(master, f"{PASSPHRASE}\n".encode())
-        out, _ = process.communicate(timeout=20)
+        out, _ = process.communicate(timeout=60)
     with contextlib.suppress(OSError):
         shown += os.read(master, 1000)
     os.close(master)

@@ -13,7 +13,7 @@ from contextlib import suppress
 from itertools import product
 
 import pytest
-from driver import CLOSED_S, Driver, Struck
+from driver import Driver, Struck
 from whole_pool import CAD, SETTLED_S, TTL_S, OwnLoop, WholePool
 
 from licraft.client import ClientError
@@ -37,7 +37,7 @@ class Program(logging.Handler):
         self._answered = False
         self.called, self.told, self.taken, self.faults = 0, [], [], []
         self._pool, loop = WholePool(), OwnLoop()
-        self._time = loop.time
+        self._loop, self._time = loop, loop.time
         call = self._post if call_out == "call" else None
         self.client = self._pool.client_with_thread(loop, clock=self._clock, call=call)
 
@@ -162,10 +162,13 @@ class Program(logging.Handler):
         renewed = self.client._closed or other.remaining > TTL_S / 2
         self._expect(renewed, f"another seat is not renewed: {other.remaining:.1f} s are left")
         self._expect(len(self.told) == other.lost, f"a loss is told {len(self.told)} times")
-        began_s = time.monotonic()
         self.client.close()
-        ended = time.monotonic() < began_s + CLOSED_S and not self._pool.in_use()
-        self._expect(ended, "close() does not end, or leaves seats")
+        # `close()` stops waiting after a few seconds of real time, which a busy machine may need.
+        runner = self._loop.thread
+        runner._thread.join(WAITS_S)
+        self._expect(not runner._thread.is_alive(), "close() does not end the client's thread")
+        self._expect(runner.teller.finish(WAITS_S), "a callback still runs after close()")
+        self._expect(not self._pool.in_use(), "close() leaves seats in use")
 
     def _expect(self, right, otherwise):
         if not right:

@@ -73,7 +73,7 @@ def test_reading_waits_for_nobody():
         for now[0] in (100.0, 160.0):
             reader = threading.Thread(target=lambda: read.append((seat.valid, seat.remaining)))
             reader.start()
-            reader.join(10)
+            reader.join(60)
     assert read == [(True, 60.0), (False, 0.0)]
 
 

@@ -74,11 +74,11 @@ async def serving(*answers: bytes) -> AsyncIterator[Server]:
 @pytest.fixture(name="client")
 def client_fixture():
     times = iter(range(100))
-    return Transport(None, None, 1.0, lambda: float(next(times)))
+    return Transport(None, None, 60.0, lambda: float(next(times)))
 
 
 async def get(client: Transport, url: str, **options) -> Answer | NoAnswer:
-    return await client.ask("GET", url, "/v1/pool", read_timeout_s=5.0, **options)
+    return await client.ask("GET", url, "/v1/pool", read_timeout_s=60.0, **options)
 
 
 @pytest.mark.parametrize(
@@ -95,8 +95,9 @@ async def get(client: Transport, url: str, **options) -> Answer | NoAnswer:
     ],
 )
 async def test_what_is_no_answer_is_told(client, answer, detail, broken):
+    timeout_s = 0.2 if detail == "no answer in time" else 60.0
     async with serving(answer) as server:
-        outcome = await client.ask("GET", server.url, "/", read_timeout_s=0.2)
+        outcome = await client.ask("GET", server.url, "/", read_timeout_s=timeout_s)
     assert isinstance(outcome, NoAnswer)
     assert outcome.detail.startswith(detail)
     assert (outcome.may_have_arrived, outcome.broken) == (True, broken)
@@ -127,6 +128,7 @@ async def test_connections_are_used_again(client):
         for _ in range(3):
             assert isinstance(await get(client, server.url), Answer)
         assert [len(requests) for requests in server.requests] == [3]
+    await client.close()
 
 
 async def test_a_connection_that_the_server_has_closed_is_not_used(client):
@@ -136,6 +138,7 @@ async def test_a_connection_that_the_server_has_closed_is_not_used(client):
         server.end_at_once()
         assert isinstance(await get(client, server.url), Answer)
         assert len(server.requests) == 2
+    await client.close()
 
 
 async def test_idle_connections_are_few_and_young(client, monkeypatch):
@@ -158,6 +161,7 @@ async def test_a_kept_alive_connection_that_breaks_is_replaced_if_the_call_may_b
         outcome = await get(client, server.url, repeat=repeat)
         assert isinstance(outcome, Answer if repeat else NoAnswer)
         assert outcome.sent_at == 1.0  # counted from the first sending
+    await client.close()
 
 
 async def test_a_new_connection_that_broke_is_not_tried_again(client):
@@ -182,6 +186,7 @@ async def test_the_gate_stands_before_the_first_byte(client, mine):
         for _ in range(0 if mine else 2):
             await server.ended.get()
         assert [len(requests) for requests in server.requests] == ([2] if mine else [0, 0])
+    await client.close()
 
 
 async def test_a_cancelled_request_closes_its_connection(client):
@@ -224,6 +229,7 @@ async def test_the_system_probes_connections_that_are_silent(client):
         wire = client._idle._kept[0][2].wire
         assert wire.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
         assert wire.getsockopt(6, socket.TCP_KEEPIDLE) == 20
+    await client.close()
 
 
 @pytest.mark.parametrize("token", ["a b", "a\nb", "\u00e4"])

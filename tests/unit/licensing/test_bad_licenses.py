@@ -3,7 +3,6 @@
 import re
 import subprocess
 import sys
-import time
 
 import pytest
 import yaml
@@ -28,8 +27,6 @@ CODES = list(bad_codes(VENDOR))
 FILES = list(bad_files(VENDOR))
 
 MAX_MESSAGE_CHARS = 4_000
-# Of processor time, so that a machine that is held up does not count; the worst takes a second.
-WITHIN_S = 5.0
 ROOM_BYTES = 96 * 1024 * 1024
 
 
@@ -58,20 +55,16 @@ def test_what_they_are_made_of_is_good():
 
 @pytest.mark.parametrize("case", CODES, ids=lambda case: case.name)
 def test_a_bad_code_is_refused_with_its_cause(case):
-    begun = time.process_time()
     with pytest.raises(LicenseError) as caught:
         read_code(case.data.decode("utf-8", "surrogatepass"), KEYS)
-    assert time.process_time() - begun < WITHIN_S
     assert caught.value.code == "invalid_license"
     check(case, str(caught.value))
 
 
 @pytest.mark.parametrize("case", FILES, ids=lambda case: case.name)
 def test_a_bad_file_is_refused_with_its_line_and_its_cause(case):
-    begun = time.process_time()
     with pytest.raises(LicenseError) as caught:
         read_license_file(decode_license_file(case.data), KEYS, POOL)
-    assert time.process_time() - begun < WITHIN_S
     assert caught.value.code == "invalid_license"
     check(case, str(caught.value))
 

@@ -1,6 +1,5 @@
 """The redundant license file's text: round trips, and every way it can be wrong."""
 
-import time
 from dataclasses import replace
 
 import pytest
@@ -71,10 +70,10 @@ def test_with_or_without_libyaml_the_same_bytes_are_written(pool, entries):
 
 
 @pytest.mark.skipif(not hasattr(yaml, "CSafeDumper"), reason="PyYAML has no libyaml here")
-def test_the_largest_file_is_written_in_time():
-    began_s = time.process_time()
-    write_license_file("acme", 7, [CAD] * MAX_CODES)
-    assert time.process_time() - began_s < 0.8
+def test_the_largest_file_is_written_by_libyaml(monkeypatch):
+    """PyYAML's pure Python emitter is about ten times slower."""
+    monkeypatch.setattr(yaml.emitter.Emitter, "emit", lambda *_: pytest.fail("emitted in Python"))
+    assert write_license_file("acme", 7, [CAD] * MAX_CODES).count(CAD.code) == MAX_CODES
 
 
 def test_the_example_of_the_contract_is_read():
@@ -198,8 +197,8 @@ def test_numbers_that_readers_take_for_different_ones_are_refused():
             read_license_file(TEXT.replace(": 7", f": {written}"), KEYS, "acme")
 
 
-def test_a_file_at_the_limits_is_read_in_time(monkeypatch):
-    """Each code is verified once, which is most of the work, however often the file is read."""
+def test_each_code_of_the_largest_file_is_verified_once(monkeypatch):
+    """Verification is most of the work, so reading the file again must not repeat it."""
     # Read without a key, so that none has been verified yet.
     codes = [
         read_code(make_code(KEY, feature=f"feature{n % 1000}", count=100, pool="acme"), ())
@@ -215,17 +214,9 @@ def test_a_file_at_the_limits_is_read_in_time(monkeypatch):
         return verifies(key, signature, message)
 
     monkeypatch.setattr(VendorPublicKey, "verifies", counted)
-    took_s = []
-    for _ in range(5):
-        begun = time.process_time()
+    for _ in range(3):
         assert len(read_license_file(text, KEYS, "acme").codes) == MAX_CODES
-        took_s.append(time.process_time() - begun)
         assert verified == MAX_CODES
-    first_s, again_s = took_s[0], min(took_s[1:])  # the one that neighbours disturbed least
-    print(f"{MAX_CODES} codes, {len(text)} bytes: {first_s:.2f} s, again {again_s:.2f} s")
-    # Of processor time; a fifth of this is what it takes.
-    assert first_s < 5.0
-    assert again_s < first_s / 2
 
 
 def test_bytes_that_are_no_text_are_refused_with_their_line():

@@ -1,12 +1,11 @@
 """Names that programs give themselves meet the patterns of a policy: no name takes long."""
 
 import re
-import sys
-import time
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
+from work_counts import calls_of, lines_of
 
 from licraft.core.distribution import MAX_SEATS
 from licraft.core.policy import PolicyFile
@@ -61,23 +60,6 @@ def test_groups_of_groups_are_looked_at_once():
     assert not groups["g60"].fits(Person("bob"))
 
 
-def calls_of(work):
-    """How many functions a piece of work calls, in Python and in C."""
-    calls = 0
-
-    def count(frame, event, argument):
-        nonlocal calls
-        calls += event in ("call", "c_call")
-
-    before = sys.getprofile()
-    sys.setprofile(count)
-    try:
-        work()
-    finally:
-        sys.setprofile(before)
-    return calls
-
-
 @pytest.mark.parametrize("name", ["f{}", "'f*{}'", "'*'", "g{}"])
 def test_doubts_do_not_compare_each_rule_with_each_feature(name):
     """A server with 5,000 features once answered nobody for a minute."""
@@ -106,7 +88,6 @@ def test_few_overdrafts_may_have_patterns():
 @pytest.mark.parametrize("line", ["INCLUDE f{} USER u", "MAX 1 f{} USER u", "MAX 1 cad USER u{}"])
 def test_an_options_file_is_read_line_by_line(line):
     """Each line was compared with all before it: a file of 2 MiB took minutes."""
-    text = "".join(line.format(n) + "\n" for n in range(12_000))
-    begun_s = time.process_time()
-    read_options_file(text, FLEXNET)
-    assert time.process_time() - begun_s < 2.0
+    lines = 2000
+    text = "".join(line.format(n) + "\n" for n in range(lines))
+    assert lines_of(lambda: read_options_file(text, FLEXNET)) < 300 * lines

@@ -1,12 +1,12 @@
 """The rules of a site: whom they mean, which one decides, and what is said about mistakes."""
 
-import time
 import tracemalloc
 from datetime import UTC, datetime, timedelta
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from work_counts import calls_of
 
 from licraft.errors import TextError
 from licraft.policies.doubts import doubts
@@ -218,18 +218,18 @@ def test_the_effect_on_holders():
     assert found == [(7, "carl"), (11, "dora")]
 
 
-def test_many_rules_and_large_groups_are_decided_soon():
-    """The cost of a decision is that of its rules, whatever their groups have."""
+def test_each_group_is_indexed_once_and_a_decision_does_not_scan_the_rules():
     groups = "".join(
         f"  g{group}: {', '.join(f'u{group}x{n}' for n in range(1000))}\n" for group in range(200)
     )
     rules = "".join(f"- deny: cad\n  for: group g{n % 200}\n" for n in range(2000))
     policy = read_policy(f"number: 1\ngroups:\n{groups}rules:\n{rules}")
     assert not policy.faults
-    begun_s = time.process_time()
+    # The first decision indexes the 200,000 members; ten rules name each group.
+    assert calls_of(lambda: policy.decide("cad", Person("first"), TODAY)) < 3 * 200_000
+    assert calls_of(lambda: policy.decide("cad", Person("second"), TODAY)) < 200
     assert policy.decide("cad", Person("nobody"), TODAY) is None
     assert policy.decide("cad", Person("u199x999"), TODAY).line == 1 + 1 + 200 + 1 + 199 * 2 + 1
-    assert time.process_time() - begun_s < 0.3
 
 
 @pytest.mark.parametrize(

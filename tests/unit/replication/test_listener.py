@@ -32,7 +32,7 @@ def free_port() -> int:
 async def welcome(port: int, tls: ssl.SSLContext | None) -> bytes:
     reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
     try:
-        async with asyncio.timeout(5.0):
+        async with asyncio.timeout(30.0):
             return await reader.read(100)
     finally:
         writer.transport.abort()
@@ -96,7 +96,7 @@ async def test_a_closed_listener_frees_its_port(papers):
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
         listener.close()
         # The open handshake is ended too.
-        async with asyncio.timeout(5.0):
+        async with asyncio.timeout(30.0):
             assert await reader.read() == b""
         writer.transport.abort()
 

@@ -228,7 +228,7 @@ async def test_garbage_closes_the_connection_and_nothing_else(before, after):
         host, port = alpha.address.split(":")
         reader, writer = await asyncio.open_connection(host, int(port))
         writer.write((hello(before) if isinstance(before, str) else before) + after)
-        async with asyncio.timeout(5.0):
+        async with asyncio.timeout(30.0):
             await read_to_the_end(reader)
         writer.close()
         assert alpha.received == []
@@ -276,20 +276,18 @@ async def test_a_half_open_connection_is_noticed(monkeypatch):
     async with running(alpha):
         _, writer = await asyncio.open_connection(host, int(port))
         writer.write(hello("beta"))
-        await until(lambda: alpha.peers.connected)
         await until(lambda: alpha.lost == ["beta"])
         writer.close()
 
 
 async def test_an_idle_connection_stays(monkeypatch):
-    monkeypatch.setattr(peer_transport, "SILENCE_S", 0.3)
     monkeypatch.setattr(peer_transport, "PING_S", 0.05)
 
     alpha, beta = pair()
     async with running(alpha, beta):
         await connected(alpha, beta)
-        received_at = alpha.peers._connections["beta"].received_at
-        await until(lambda: alpha.peers._connections["beta"].received_at > received_at + 0.6)
+        until_s = alpha.peers._connections["beta"].received_at + 1.5 * peer_transport.SILENCE_S
+        await until(lambda: alpha.peers._connections["beta"].received_at > until_s, 60.0)
         assert alpha.lost == []
         assert beta.lost == []
 

@@ -1,6 +1,5 @@
-"""A report on many events is quick: the small relative of `benchmarks/usage_report.py`."""
+"""A report on many events adds up. `benchmarks/usage_report.py` measures its speed."""
 
-import time
 from datetime import UTC, datetime, timedelta
 
 from benchmarks.usage_report import BEGIN_S, FEATURES, write
@@ -10,19 +9,15 @@ from licraft.reports.usage import Usage
 from licraft.server.events.usage_files import between
 
 EVENTS = 100_000
-MOST_S = 5.0
-"""Ten times what it takes."""
 
 
-def test_a_hundred_thousand_events_are_counted_in_a_moment(tmp_path):
+def test_a_hundred_thousand_events_are_all_counted(tmp_path):
     written = write(tmp_path, EVENTS)
     begin = datetime.fromtimestamp(BEGIN_S, UTC)
     usage = Usage(Period(begin, begin + timedelta(days=500), UTC))
     lines = LogLines()
-    begun = time.thread_time()
     usage.follow(lines.read([between(tmp_path, "", "")]))
     report = usage.report()
-    assert time.thread_time() - begun < MOST_S
     assert (len(report.features), report.missing) == (FEATURES, 0)
     granted = sum(use.requests for use in report.features)
     denied = sum(sum(use.denied.values()) for use in report.features)

@@ -2,7 +2,6 @@
 
 import asyncio
 import doctest
-import time
 
 import pytest
 
@@ -75,9 +74,7 @@ def test_virtual_time_takes_no_time_and_keeps_the_order():
     async def program():
         await asyncio.gather(sleeper(3600), sleeper(10), sleeper(86_400))
 
-    begun = time.monotonic()
-    run_virtual(program())
-    assert time.monotonic() - begun < 5.0
+    run_virtual(program())  # In real time, this would run into the test timeout.
     assert seen == pytest.approx([10, 3600, 86_400])
 
 
