@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 from any_commands.commands import PLAUSIBLE
 from any_commands.walk import Walk
+from support.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core.rights import Right
 from licraft.core.rules import RULES, licenses
@@ -27,14 +28,24 @@ def test_a_random_walk_over_all_commands():
 
 
 def count_lost_seats(state):
-    """Take each feature of which seats are away for one that is there."""
+    """Assume that the table still has every feature of which the pool keeps seats."""
     for id, kept in state.kept.items():
+        assert kept.feature in state.table.features, "the feature has left the table"
         version = state.table.features[kept.feature].uncounted
         if version is not None and kept.count:
             state.rights.add(id, Right(("",), kept.feature, kept.count, version=version))
 
 
-def test_it_finds_a_rule_that_trusts_the_log(monkeypatch):
-    monkeypatch.setattr(licenses, "begin_counting", count_lost_seats)
-    with pytest.raises(KeyError):
-        walk_on(200)
+MUTANTS = [
+    Mutant(
+        "a rule trusts the log",
+        {(licenses, "begin_counting"): count_lost_seats},
+        killed_by="the feature has left the table",
+    ),
+]
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_a_seed(mutant, lambda seed: Walk(seed).go(), range(200))

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 from any_commands.commands import PLAUSIBLE, Scene, spoilt
+from support.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.bookings import BookingRequest
 from licraft.core import commands as core
@@ -69,8 +70,25 @@ async def test_all_servers_go_on(seed):
     await live(seed)
 
 
-def test_a_server_that_trusts_the_log_is_found(monkeypatch):
-    """It takes for granted that a license file has a code."""
-    monkeypatch.setattr(News, "_license", lambda news: [news._here.state.license.codes[0].id])
-    with pytest.raises(IndexError):
-        any(run_virtual(live(seed)) for seed in range(20))
+_follow_license = News._license
+
+
+def expects_a_code(self):
+    """Assume that every license file has a code."""
+    assert self._here.state.license.codes or not self._sequence, "the license file has no code"
+    return _follow_license(self)
+
+
+MUTANTS = [
+    Mutant(
+        "a server trusts the log",
+        {(News, "_license"): expects_a_code},
+        killed_by="the license file has no code",
+    ),
+]
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_a_seed(mutant, lambda seed: run_virtual(live(seed)), range(20))

@@ -4,13 +4,12 @@ The commands and servers of `test_table_machine`, with time that passes. Beside 
 plain account of who keeps how many seats, and which checkouts have seats of which booking.
 """
 
-from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import invariant, precondition, rule
-from support.mutants import notices
+from support.mutants import Mutant, assert_killed_by_machine
 from support.pools import CAD
 from support.profiles import examples
 from support.strategies import NOBODY
@@ -294,29 +293,29 @@ def _copies(self: FeatureSeats, server: str, count: int):
     self.deployed += count
 
 
-FAULTS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
-    "a server goes on to have kept seats": lambda patch: patch.setattr(
-        FeatureSeats, "keep", _copies
+MUTANTS = [
+    Mutant("a server goes on to have kept seats", {(FeatureSeats, "keep"): _copies}),
+    Mutant(
+        "seats are free before their holder has to stop",
+        {(rules, "_free_s"): lambda state, until_s: until_s - DAY_S},
     ),
-    "seats are free before their holder has to stop": lambda patch: patch.setattr(
-        rules, "_free_s", lambda state, until_s: until_s - DAY_S
+    Mutant(
+        "a booking lends what others have of it",
+        {(Kept, "idle"): property(lambda self: self.count)},
     ),
-    "a booking lends what others have of it": lambda patch: patch.setattr(
-        Kept, "idle", property(lambda self: self.count)
+    Mutant(
+        "a booking loses what was at a lost server",
+        {(up_and_down.bookings, "reclaim_lent"): lambda state, server: None},
     ),
-    "a booking loses what was at a lost server": lambda patch: patch.setattr(
-        up_and_down.bookings, "reclaim_lent", lambda state, server: None
+    Mutant(
+        "a booking gives away what its steps have",
+        {(bookings, "_takes_from_steps"): lambda parts, features: False},
     ),
-    "a booking gives away what its steps have": lambda patch: patch.setattr(
-        bookings, "_takes_from_steps", lambda parts, features: False
-    ),
-    "a step that moves is looked for where it was": lambda patch: patch.setattr(
-        moves, "job_of", lambda id: ""
-    ),
-}
+    Mutant("a step that moves is looked for where it was", {(moves, "job_of"): lambda id: ""}),
+]
 
 
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_noticed(fault, monkeypatch):
-    FAULTS[fault](monkeypatch)
-    assert notices(KeptMachine)
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_planted_fault_is_noticed(mutant):
+    assert_killed_by_machine(mutant, KeptMachine)

@@ -25,7 +25,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from license_codes import CODES, KEYS, WRITTEN, of_one_vendor, some_rows, some_shares, written
 from license_oracle import NOTHING, Code, File, LicenseOracle, Share
-from support.mutants import notices
+from support.mutants import Mutant, assert_killed_by_machine
 from support.pools import NAMES, TODAY, form, noon
 from support.profiles import examples
 from support.strategies import servers
@@ -541,43 +541,60 @@ TestLicense = LicenseMachine.TestCase
 TestLicense.settings = examples(1, steps=30)
 
 
-# The machine finds what it looks for.
-
-Patch = pytest.MonkeyPatch
+# Mutants that the machine must kill.
 
 
-FAULTS: dict[str, Callable[[Patch], None]] = {
-    "another file of the same number is taken for the same": lambda patch: patch.setattr(
-        LicenseFile, "says_the_same", lambda self, other: True
-    ),
-    "a code is added to whatever file there is by then": lambda patch: patch.setattr(
-        license_keeper, "InstallLicense", lambda license, base: InstallLicense(license)
-    ),
-    "a file takes the place of all vendors' codes": lambda patch: patch.setattr(
-        license_keeper, "with_file", lambda pools, file, keys: file
-    ),
-    "all vendors' files are numbered together": lambda patch: patch.setattr(
-        next_file, "file_numbers", lambda file: [file.sequence] * len(file.codes)
-    ),
-    "a settled conflict is shown for ever": lambda patch: patch.setattr(
-        licenses, "_settle_conflicts", lambda state: None
-    ),
-    "versions are compared as texts": lambda patch: patch.setattr(
-        core_license, "first_order", lambda version: ((0, version),)
-    ),
-    "nobody is replaced by name": lambda patch: patch.setattr(
-        core_license, "_named", lambda codes, alone: set()
-    ),
-    "the pool's copy is not followed": lambda patch: patch.setattr(
-        license_keeper, "replace_text", lambda path, text: None
-    ),
-    "the pool believes the first clock": lambda patch: patch.setattr(
-        pool_clock, "sorted", lambda clocks: [max(clocks, default=0)] * 3, raising=False
-    ),
-}
+_advance = pool_clock.advance
 
 
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_noticed(fault, monkeypatch):
-    FAULTS[fault](monkeypatch)
-    assert notices(LicenseMachine)
+def _follows_the_fastest_clock(state, events):
+    """The pool clock follows the latest time that a server reports, instead of the median."""
+    reported = [(server, server.wall_s) for server in state.servers.values() if server.acts]
+    latest_s = max((wall_s for _, wall_s in reported), default=0)
+    for server, _ in reported:
+        server.wall_s = latest_s
+    _advance(state, events)
+    for server, wall_s in reported:
+        server.wall_s = wall_s
+
+
+MUTANTS = [
+    Mutant(
+        "another file of the same number is taken for the same",
+        {(LicenseFile, "says_the_same"): lambda self, other: True},
+    ),
+    Mutant(
+        "a code is added to whatever file there is by then",
+        {(license_keeper, "InstallLicense"): lambda license, base=None: InstallLicense(license)},
+    ),
+    Mutant(
+        "a file takes the place of all vendors' codes",
+        {(license_keeper, "with_file"): lambda pools, file, keys, alone=False: file},
+    ),
+    Mutant(
+        "all vendors' files are numbered together",
+        {(next_file, "file_numbers"): lambda file: [file.sequence] * len(file.codes)},
+    ),
+    Mutant(
+        "a settled conflict is shown for ever",
+        {(licenses, "_settle_conflicts"): lambda state: None},
+    ),
+    Mutant(
+        "versions are compared as texts",
+        {(core_license, "first_order"): lambda version: ((0, version),)},
+    ),
+    Mutant("nobody is replaced by name", {(core_license, "_named"): lambda codes, alone: set()}),
+    Mutant(
+        "the pool's copy is not followed",
+        {(license_keeper, "replace_text"): lambda path, text: None},
+    ),
+    Mutant(
+        "the pool believes the first clock", {(pool_clock, "advance"): _follows_the_fastest_clock}
+    ),
+]
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_machine(mutant, LicenseMachine)

@@ -8,7 +8,6 @@ borrowing, who may ask) is not played here.
 import asyncio
 import shutil
 import tempfile
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -16,7 +15,7 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from record_oracle import RecordOracle, Request
-from support.mutants import notices
+from support.mutants import Mutant, assert_killed_by_machine
 from support.pools import ALPHA, FEATURES, licensed
 from support.profiles import examples
 from support.strategies import clients, features, record_ids, record_pauses_s, seats
@@ -451,40 +450,16 @@ def test_what_leaves_survives_a_crash_after_a_newer_checkout_of_its_id_has_ended
         machine.teardown()
 
 
-# The machine finds what it looks for.
+# Mutants that the machine must kill.
 
 
 def _renews_nothing(self: Record, checkout: Checkout, now_s: float) -> None:
     """A heartbeat that is forgotten."""
 
 
-def _expires_early(now_s: float, ttl_s: float, drift: float) -> float:
+def _expires_early(heard_s: float, ttl_s: float, drift: float) -> float:
     """The difference of the clocks' rates is forgotten."""
-    return now_s + ttl_s
-
-
-Patch = pytest.MonkeyPatch
-FAULTS: dict[str, Callable[[Patch], None]] = {
-    "a heartbeat is forgotten": lambda patch: patch.setattr(Record, "renew", _renews_nothing),
-    "it expires too early": lambda patch: patch.setattr(
-        "licraft.server.seats.grants.expiry", _expires_early
-    ),
-    "what leaves is free at once": lambda patch: patch.setattr(Record, "hand_over", Record.remove),
-    "a checkin is not written down": lambda patch: patch.setattr(
-        RecordLog, "ended", lambda self, id: None
-    ),
-    "a copy misses what changes meanwhile": lambda patch: patch.setattr(
-        RecordLog, "flush", _flushes_to_one_file
-    ),
-    "any record is believed": lambda patch: patch.setattr(
-        SavedRecord, "trusted", lambda self, last_incarnation, boot: True
-    ),
-    "who comes later is served first": lambda patch: patch.setattr(
-        Grants,
-        "try_grant",
-        lambda self, queue, id, count, client: _served_first(self, queue, id, count, client),
-    ),
-}
+    return heard_s + ttl_s
 
 
 _flush = RecordLog.flush
@@ -499,16 +474,29 @@ def _flushes_to_one_file(self: RecordLog) -> None:
 
 
 def _served_first(
-    grants: Grants, queue: FeatureQueue, id: str, count: int, client: ClientFields
+    self: Grants, queue: FeatureQueue, id: str, count: int, client: ClientFields, details=()
 ) -> Checkout | None:
     """The queue is not looked at."""
-    return (
-        None if count > grants.grantable(queue) else grants.grant(queue.feature, id, count, client)
-    )
+    if count > self.grantable(queue):
+        return None
+    return self.grant(queue.feature, id, count, client, details)
 
 
-@pytest.mark.plain
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_noticed(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    FAULTS[fault](monkeypatch)
-    assert notices(RecordMachine)
+MUTANTS = [
+    Mutant("a heartbeat is forgotten", {(Record, "renew"): _renews_nothing}),
+    Mutant("it expires too early", {("licraft.server.seats.grants", "expiry"): _expires_early}),
+    Mutant("what leaves is free at once", {(Record, "hand_over"): Record.remove}),
+    Mutant("a checkin is not written down", {(RecordLog, "ended"): lambda self, id: None}),
+    Mutant("a copy misses what changes meanwhile", {(RecordLog, "flush"): _flushes_to_one_file}),
+    Mutant(
+        "any record is believed",
+        {(SavedRecord, "trusted"): lambda self, last_incarnation, boot: True},
+    ),
+    Mutant("who comes later is served first", {(Grants, "try_grant"): _served_first}),
+]
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_machine(mutant, RecordMachine)

@@ -8,7 +8,6 @@ given back, and that nobody relies on a seat that the pool might give to somebod
 
 import asyncio
 import random
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
@@ -17,7 +16,7 @@ import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 from seat_oracle import Account, DumbPool
-from support.mutants import notices
+from support.mutants import Mutant, assert_killed_by_machine
 from support.pools import NAMES
 from support.profiles import examples
 from support.strategies import servers
@@ -127,7 +126,8 @@ class SeatMachine(RuleBasedStateMachine):
 
     def run(self, seconds: float):
         self.loop.run_until_complete(asyncio.sleep(seconds))
-        assert not self.loop.faults, self.loop.faults
+        if self.loop.faults:
+            raise self.loop.faults[0]
         for task in self.asking:
             if task.done():
                 task.result()
@@ -476,7 +476,7 @@ TestSeats = SeatMachine.TestCase
 TestSeats.settings = examples(1)
 
 
-# The machine finds what it looks for.
+# Mutants that the machine must kill.
 
 
 def _from_when_it_was_heard(self: Tenure, now: float, sent_at: float, ttl_s: float) -> Tenure:
@@ -500,44 +500,39 @@ def _but_not_their_token(self: Hold, new: Hold) -> bool:
     return True
 
 
-async def _nothing(self: object, *_: object) -> bool:
-    """It is forgotten to be done."""
+async def _does_not_disown(self: Granter, url: str, named: object):
+    """A grant whose response was lost is never checked in."""
+
+
+async def _does_not_give_back(self: Keeper, tokens: list[str], home: str) -> bool:
+    """A checkin is reported as done, but never sent."""
     return True
 
 
-def _without_a_word(self: Keeper):
-    """Nobody is told of what is lost."""
-    for hold in [hold for hold in self._renewals if hold.tenure().ended]:
-        self.drop(hold)
+def _does_not_report(self: Keeper, hold: Hold, refusal: LicraftError | None = None):
+    """The application is not notified of a lost seat."""
 
 
-Patch = pytest.MonkeyPatch
-FAULTS: dict[str, Callable[[Patch], None]] = {
-    "it counts from when the answer came": lambda patch: patch.setattr(
-        Tenure, "renewed", _from_when_it_was_heard
+MUTANTS = [
+    Mutant("it counts from when the answer came", {(Tenure, "renewed"): _from_when_it_was_heard}),
+    Mutant("a late answer brings it back", {(Tenure, "renewed"): _whatever_it_was}),
+    Mutant(
+        "who is not valid any more is renewed and confirms",
+        {(heartbeats._Try, "valid"): lambda self: list(self.waiting)},
     ),
-    "a late answer brings it back": lambda patch: patch.setattr(
-        Tenure, "renewed", _whatever_it_was
+    Mutant("a new token is not taken", {(Hold, "moved"): _but_not_its_token}),
+    Mutant("the token of new seats is not taken", {(Hold, "replaced"): _but_not_their_token}),
+    Mutant("what was granted unheard is left over", {(Granter, "_disown"): _does_not_disown}),
+    Mutant("what came too late is kept", {(Keeper, "_give_back"): _does_not_give_back}),
+    Mutant("nobody is told of a loss", {(Keeper, "_report"): _does_not_report}),
+    Mutant(
+        "what one server denies is not asked of another",
+        {(Hold, "unanswered"): lambda self: self.lost("unanswered")},
     ),
-    "who is not valid any more is renewed and confirms": lambda patch: patch.setattr(
-        heartbeats._Try, "valid", lambda self: list(self.waiting)
-    ),
-    "a new token is not taken": lambda patch: patch.setattr(Hold, "moved", _but_not_its_token),
-    "the token of new seats is not taken": lambda patch: patch.setattr(
-        Hold, "replaced", _but_not_their_token
-    ),
-    "what was granted unheard is left over": lambda patch: patch.setattr(
-        Granter, "_disown", _nothing
-    ),
-    "what came too late is kept": lambda patch: patch.setattr(Keeper, "_give_back", _nothing),
-    "nobody is told of a loss": lambda patch: patch.setattr(Keeper, "_bury", _without_a_word),
-    "what one server denies is not asked of another": lambda patch: patch.setattr(
-        Hold, "unanswered", lambda self: self.lost("unanswered")
-    ),
-}
+]
 
 
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_noticed(fault, monkeypatch):
-    FAULTS[fault](monkeypatch)
-    assert notices(SeatMachine)
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_machine(mutant, SeatMachine)

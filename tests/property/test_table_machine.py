@@ -6,13 +6,12 @@ real ones decide from their records, which `apply` never sees. The oracle says w
 nobody's seat may be gone, none may be made or lost, and every token leads to its seat.
 """
 
-from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from support.mutants import notices
+from support.mutants import Mutant, assert_killed_by_machine
 from support.pools import CAD, NAMES, Pool, code, licensed
 from support.profiles import examples
 from support.strategies import NOBODY, bounds, few, late, seats
@@ -41,7 +40,7 @@ from licraft.core.commands import (
 )
 from licraft.core.events import Applied, Event, Moved, ServerCameUp
 from licraft.core.outcomes import Code, Effect, Outcome
-from licraft.core.rules import RULES, borrows, moves, shares
+from licraft.core.rules import borrows, moves, shares
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 
@@ -543,7 +542,7 @@ TestTable = TableMachine.TestCase
 TestTable.settings = examples(3, steps=60)
 
 
-# The machine finds planted faults.
+# Mutants that the machine must kill.
 
 
 def _adopts_by_any_down(state: PoolState, command: Adopt, events: list[Event]) -> Outcome:
@@ -568,34 +567,37 @@ def _hides_its_surplus(self: FeatureSeats, target: dict[str, int] | None):
     self.target, self.changing, self.above_target = target, False, {}
 
 
-Patch = pytest.MonkeyPatch
-FAULTS: dict[str, Callable[[Patch], None]] = {
-    "an adoption names any down": lambda patch: patch.setitem(RULES, Adopt, _adopts_by_any_down),
-    "moves are forgotten too early": lambda patch: patch.setitem(
-        RULES, ForgetMoves, _forgets_too_much
+MUTANTS = [
+    Mutant(
+        "an adoption names any down", {("licraft.core.rules:RULES", Adopt): _adopts_by_any_down}
     ),
-    "floors do not hold": lambda patch: patch.setattr(
-        FeatureSeats, "lendable", lambda self, server: self.allocations.get(server, 0)
+    Mutant(
+        "moves are forgotten too early",
+        {("licraft.core.rules:RULES", ForgetMoves): _forgets_too_much},
     ),
-    "retiring seats stay in service": lambda patch: patch.setattr(
-        FeatureSeats, "withdraw", _retires_uncounted
+    Mutant(
+        "floors do not hold",
+        {(FeatureSeats, "lendable"): lambda self, server: self.allocations.get(server, 0)},
     ),
-    "seats above a target are not given up": lambda patch: patch.setattr(
-        FeatureSeats, "set_target", _hides_its_surplus
+    Mutant("retiring seats stay in service", {(FeatureSeats, "withdraw"): _retires_uncounted}),
+    Mutant(
+        "seats above a target are not given up", {(FeatureSeats, "set_target"): _hides_its_surplus}
     ),
-    "the borrow of a lost server is served": lambda patch: patch.setattr(
-        borrows, "drop_borrows", lambda state, server, events: None
+    Mutant(
+        "the borrow of a lost server is served",
+        {(borrows, "drop_borrows"): lambda state, server, events: None},
     ),
-    "a borrow without hope goes on": lambda patch: patch.setattr(
-        shares, "_end_hopeless_borrows", lambda seats, events: None
+    Mutant(
+        "a borrow without hope goes on",
+        {(shares, "_end_hopeless_borrows"): lambda seats, events: None},
     ),
-    "free seats are given to no server": lambda patch: patch.setattr(
-        borrows, "serve", lambda state, pool, events: None
+    Mutant(
+        "free seats are given to no server", {(borrows, "serve"): lambda state, seats, events: None}
     ),
-}
+]
 
 
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_noticed(fault, monkeypatch):
-    FAULTS[fault](monkeypatch)
-    assert notices(TableMachine)
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_machine(mutant, TableMachine)

@@ -9,15 +9,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from functools import partial
 from itertools import count
 from typing import Any
 
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+from simulation.mutation import Mutation
+from support.mutants import assert_killed
 from support.pools import NAMES, TODAY
 from support.profiles import examples
 
@@ -358,9 +360,7 @@ TestVersions = VersionMachine.TestCase
 TestVersions.settings = examples(0.1, steps=30)
 
 
-# The machine finds what it looks for. Chance would take long to come upon each of these stories.
-
-Patch = pytest.MonkeyPatch
+# Mutants that the machine must kill. A random search would take long to find these stories.
 
 
 def another_policy(pool: VersionMachine):
@@ -408,52 +408,56 @@ def a_lost_record(pool: VersionMachine):
     pool.pause(15.0)
 
 
-FAULTS: dict[str, tuple[Callable[[VersionMachine], None], object, str, object]] = {
-    "another policy forgets versions": (
-        another_policy,
-        Rights,
-        "for_policy",
-        lambda self, policy, index: Rights(policy, index),
-    ),
-    "a checkout moves without its right": (a_lost_server, moves, "move_right", lambda *_: None),
-    "a right ends with the first of two checkouts": (
-        two_checkouts,
-        Rights,
-        "give_up",
-        lambda self, id, server: self.end(id),
-    ),
-    "who has a seat when an older version comes is not counted": (
-        an_older_version,
-        FeatureSeats,
-        "cover",
-        lambda self, versions: setattr(self, "versions", versions),
-    ),
-    "who waits when an older version comes gets its seat": (
-        somebody_waits,
-        obtaining,
-        "_is_ready",
-        lambda *_: True,
-    ),
-    "rights end while a server does not know what it has granted": (
-        a_lost_record,
-        ServerLease,
-        "may_return",
-        ServerLease.acts,
-    ),
-}
-
-
-@pytest.mark.parametrize("planted", [False, True])
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_noticed(fault, planted, monkeypatch):
-    story, where, name, instead = FAULTS[fault]
-    if planted:
-        monkeypatch.setattr(where, name, instead)
+def play(story: Callable[[VersionMachine], None]):
     pool = VersionMachine()
     pool.begin({2025: 3, 2026: 1})
     try:
-        with pytest.raises(AssertionError) if planted else nullcontext():
-            story(pool)
-            pool.rush(2026, 4)
+        story(pool)
+        pool.rush(2026, 4)
     finally:
         pool.teardown()
+
+
+MUTANTS = [
+    Mutation(
+        "another policy forgets versions",
+        {(Rights, "for_policy"): lambda self, policy, index: Rights(policy, index)},
+        scenario=partial(play, another_policy),
+    ),
+    Mutation(
+        "a checkout moves without its right",
+        {(moves, "move_right"): lambda state, seats, id, count, issuer, server: None},
+        scenario=partial(play, a_lost_server),
+    ),
+    Mutation(
+        "a right ends with the first of two checkouts",
+        {(Rights, "give_up"): lambda self, id, server: self.end(id)},
+        scenario=partial(play, two_checkouts),
+    ),
+    Mutation(
+        "who has a seat when an older version comes is not counted",
+        {(FeatureSeats, "cover"): lambda self, versions: setattr(self, "versions", versions)},
+        scenario=partial(play, an_older_version),
+    ),
+    Mutation(
+        "who waits when an older version comes gets its seat",
+        {(obtaining, "_is_ready"): lambda attempt, request, way: True},
+        scenario=partial(play, somebody_waits),
+    ),
+    Mutation(
+        "rights end while a server does not know what it has granted",
+        {(ServerLease, "may_return"): ServerLease.acts},
+        scenario=partial(play, a_lost_record),
+    ),
+]
+
+
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.scenario.args[0].__name__)
+def test_the_product_passes_each_story(mutant):
+    mutant.scenario()
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed(mutant, mutant.scenario)

@@ -4,12 +4,11 @@ Real servers in virtual time. Checked: whenever somebody is served, nobody waits
 before; and when all seats have come back, nobody is left.
 """
 
-from collections.abc import Callable
 
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
-from support.mutants import notices
+from support.mutants import Mutant, assert_killed_by_machine
 from support.pools import NAMES
 from support.profiles import examples
 from support.waiting_clients import Crowd, Waiter
@@ -149,18 +148,22 @@ class OrderMachine(RuleBasedStateMachine):
 TestOrder = OrderMachine.TestCase
 TestOrder.settings = examples(0.2, steps=25)
 
-FAULTS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
-    "places do not count": lambda patch: patch.setattr(grants, "turn", lambda place, index: index),
-    "a server does not know the past after a restart": lambda patch: patch.setattr(
-        pool_clock, "note_moment", lambda state: None
+MUTANTS = [
+    Mutant("places do not count", {(grants, "turn"): lambda place, index: index}, first_seed=4),
+    Mutant(
+        "a server does not know the past after a restart",
+        {(pool_clock, "note_moment"): lambda state: None},
+        first_seed=4,
     ),
-    "a server keeps for its own queue what is due elsewhere": lambda patch: patch.setattr(
-        Lender, "pass_on", lambda lender, queue: False
+    Mutant(
+        "a server keeps for its own queue what is due elsewhere",
+        {(Lender, "pass_on"): lambda lender, queue: False},
+        first_seed=4,
     ),
-}
+]
 
 
-@pytest.mark.parametrize("fault", FAULTS)
-def test_a_planted_fault_is_noticed(fault, monkeypatch):
-    FAULTS[fault](monkeypatch)
-    assert notices(OrderMachine, begin=4)
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_machine(mutant, OrderMachine)

@@ -4,12 +4,13 @@ import asyncio
 import random
 
 import pytest
+from support.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.bookings import BookingChange, BookingEnd, BookingRequest
 from licraft.core.kept import booked_id, is_step
 from licraft.server.seats import grants
 from licraft.server.seats.moves import Moves
-from licraft.testing import InProcessPool
+from licraft.testing import InProcessPool, run_virtual
 from licraft.wire import Authorization, CheckoutRequest, ClientInfo
 
 SEATS = {"cad": 6, "sim": 3}
@@ -139,18 +140,16 @@ async def test_bookings_hold_and_leave_nothing_behind(seed):
     await history(seed)
 
 
-FAULTS = {
-    "a step's seats are free when it ends": (grants, "is_step", lambda id: False),
-    "a server that has lost its record forgets its steps": (Moves, "know_steps", lambda _: None),
-}
+MUTANTS = [
+    Mutant("a step's seats are free when it ends", {(grants, "is_step"): lambda id: False}),
+    Mutant(
+        "a server that has lost its record forgets its steps",
+        {(Moves, "know_steps"): lambda self: None},
+    ),
+]
 
 
-@pytest.mark.parametrize("fault", FAULTS)
-async def test_a_planted_fault_is_noticed(fault, monkeypatch):
-    monkeypatch.setattr(*FAULTS[fault])
-    for seed in range(20):
-        try:
-            await history(seed)
-        except AssertionError:
-            return
-    pytest.fail("nothing was noticed")
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_a_seed(mutant, lambda seed: run_virtual(history(seed)), range(20))

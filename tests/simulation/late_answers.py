@@ -33,14 +33,13 @@ async def _late(path: str):
         await pool.install({"cad": 1})
         network = Network(pool, random.Random(1))
         heard = asyncio.Event()
-        client = _client(network, path, heard)
-        seat = await client.checkout("cad")
-        await heard.wait()
-        network.offline.add("c")
-        _, answer = await pool.checkout("alpha", CheckoutRequest("cad", wait=2 * TTL_S))
-        assert isinstance(answer, Authorization), answer
-        assert not seat.valid, f"relied on for {seat.remaining:.1f} s more"
-        await client.aclose()
+        async with _client(network, path, heard) as client:
+            seat = await client.checkout("cad")
+            await heard.wait()
+            network.offline.add("c")
+            _, answer = await pool.checkout("alpha", CheckoutRequest("cad", wait=2 * TTL_S))
+            assert isinstance(answer, Authorization), answer
+            assert not seat.valid, f"relied on for {seat.remaining:.1f} s more"
 
 
 def _client(network: Network, path: str, heard: asyncio.Event) -> AsyncClient:

@@ -1,8 +1,10 @@
 """Servers without one of their rules: leases, downs, records, moves."""
 
 import asyncio
+import inspect
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import wraps
 from typing import Any
 
 from support.late_words import (
@@ -83,9 +85,9 @@ def wakes_unaware(self: InProcessPool, name: str):
     _resume(self, name)
 
 
-def hasty_down(heard_s: float, lease_s: float, drift: float) -> float:
+def hasty_down(renewal_applied_s: float, lease_s: float, drift: float) -> float:
     """The leader gives up on a server before its lease is over."""
-    return heard_s + 0.4 * lease_s
+    return renewal_applied_s + 0.4 * lease_s
 
 
 def hasty_reclaim(down_applied_s: float, ttl_s: float, drift: float) -> float:
@@ -100,7 +102,13 @@ def hasty_expiry(heard_s: float, ttl_s: float, drift: float) -> float:
 
 def without_drift(rule: Callable[[float, float, float], float]) -> Callable[..., float]:
     """A wait that believes that all clocks run alike."""
-    return lambda since_s, wait_s, drift: rule(since_s, wait_s, 0.0)
+    signature = inspect.signature(rule)
+
+    @wraps(rule)
+    def wait(*args: float, **keywords: float) -> float:
+        return rule(**signature.bind(*args, **keywords).arguments | {"drift": 0.0})
+
+    return wait
 
 
 _came_up = OwnStatus.came_up
@@ -415,7 +423,7 @@ OF_SERVERS = [
     ),
     Mutation(
         "believes any record",
-        {(SavedRecord, "trusted"): lambda *_: True},
+        {(SavedRecord, "trusted"): lambda self, last_incarnation, boot: True},
         20,
         {"faults": CRASHES, "servers": 3},
     ),
@@ -496,7 +504,7 @@ OF_SERVERS = [
     ),
     Mutation(
         "believes a record that misses a move",
-        {(Moves, "complete"): lambda *_: True},
+        {(Moves, "complete"): lambda self, saved: True},
         40,
         {**MOVES, "faults": ("orphan", "orphan", "compact"), "calm_s": 2.0, "wanders": 0.5},
     ),
@@ -584,13 +592,13 @@ OF_SERVERS = [
     ),
     Mutation(
         "takes what was given back as lost",
-        {(Former, "fate"): lambda *_: Fate.LOST},
+        {(Former, "fate"): lambda self, id, server, start=1, client=None: Fate.LOST},
         3,
         {"features": {"cad": 60}, "clients": 10, "replays": 1.0},
     ),
     Mutation(
         "loses what did not move",
-        {(transfer, "_settle"): lambda *_: None},
+        {(transfer, "_settle"): lambda grants, aside, ends, effect: None},
         10,
         {**MOVES, "faults": ("claimant",), "calm_s": 1.0, "wanders": 0.5},
         scenario=what_did_not_move_stays_where_it_was,

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from unittest.mock import patch
 
 import pytest
+from support.mutants import Mutant, assert_killed
 from support.scenario_calls import take
 
 from licraft.core.commands import Audited, InstallLicense
@@ -17,13 +18,42 @@ from licraft.wire import HeartbeatResult
 from simulation.checkers import Checker
 from simulation.holders import Holders
 from simulation.mutations import MOVES
-from simulation.run import SafetyBroken, plan, run_plan
+from simulation.run import plan, run_plan
 
 SEATS = 4
 
+_grow = FeatureSeats.grow
+
+
+def grow_too_far(self: FeatureSeats, servers: Sequence[str]) -> int:
+    with patch.object(FeatureSeats, "goal", self.entitled + (self.entitled == 9)):
+        return _grow(self, servers)
+
+
+GROWS_TOO_FAR = Mutant(
+    "deploys one seat too many",
+    {(FeatureSeats, "grow"): grow_too_far},
+    killed_by="10 of cad deployed",
+)
+LOSES_SEATS = Mutant(
+    "rejects the heartbeats for other servers' checkouts",
+    {(Failover, "heartbeat"): lambda self, token, confirm: HeartbeatResult("", "lost")},
+    killed_by="were lost though all faults were mended",
+)
+RECOVERS_LATE = Mutant(
+    "recovers an hour late",
+    {
+        ("licraft.server.log.server_lease", "recovery_end"): (
+            lambda started_s, ttl_s, drift: started_s + 3600.0
+        )
+    },
+    killed_by="not all servers serve again",
+)
+MUTANTS = [GROWS_TOO_FAR, LOSES_SEATS, RECOVERS_LATE]
+
 
 def test_seats_that_an_earlier_license_of_the_same_entry_deployed_may_stay():
-    assert run_virtual(_licenses_in_one_entry((1, 8), (2, 1))) == ""
+    run_virtual(_licenses_in_one_entry((1, 8), (2, 1)))
 
 
 @pytest.mark.parametrize(
@@ -34,27 +64,15 @@ def test_seats_that_an_earlier_license_of_the_same_entry_deployed_may_stay():
         pytest.param([(2, 9), (1, 20)], id="by one of the same entry that was refused"),
     ],
 )
-def test_more_seats_than_were_granted_are_noticed(licenses):
-    grow = FeatureSeats.grow
-
-    def grow_too_far(self: FeatureSeats, servers: Sequence[str]) -> int:
-        with patch.object(FeatureSeats, "goal", self.entitled + (self.entitled == 9)):
-            return grow(self, servers)
-
-    with patch.object(FeatureSeats, "grow", grow_too_far):
-        assert "10 of cad deployed" in run_virtual(_licenses_in_one_entry(*licenses))
+@pytest.mark.mutant
+def test_a_mutant_that_deploys_too_many_seats_is_killed(licenses):
+    assert_killed(GROWS_TOO_FAR, lambda: run_virtual(_licenses_in_one_entry(*licenses)))
 
 
-def test_a_holder_that_loses_its_seat_though_all_faults_are_mended_is_noticed():
+@pytest.mark.mutant
+def test_a_mutant_that_loses_seats_without_any_fault_is_killed():
     chosen = plan(1, servers=3, clients=9, calm_s=1e9, wanders=1.0, hedges=0.0, duration_s=10.0)
-    run_plan(chosen)
-
-    def turned_away(self: Failover, token: str, confirm: object) -> HeartbeatResult:
-        return HeartbeatResult("", "lost")
-
-    broken = pytest.raises(SafetyBroken, match="were lost though all faults were mended")
-    with patch.object(Failover, "heartbeat", turned_away), broken:
-        run_plan(chosen)
+    assert_killed(LOSES_SEATS, lambda: run_plan(chosen))
 
 
 def test_who_never_asks_its_own_server_is_owed_nothing():
@@ -64,22 +82,16 @@ def test_who_never_asks_its_own_server_is_owed_nothing():
     run_plan(plan(16, **{**MOVES, **faults, **strays, "calm_s": 4.0, "duration_s": 20.0}))
 
 
-def test_a_server_that_does_not_serve_again_is_noticed():
+@pytest.mark.mutant
+def test_a_mutant_that_does_not_serve_again_is_killed():
     chosen = plan(
         1, servers=3, clients=5, calm_s=5.0, faults=("crash",), records=("torn",), duration_s=20.0
     )
-    run_plan(chosen)
-
-    def an_hour_later(started_s: float, ttl_s: float, drift: float) -> float:
-        return started_s + 3600.0
-
-    broken = pytest.raises(SafetyBroken, match="not all servers serve again")
-    with patch("licraft.server.log.server_lease.recovery_end", an_hour_later), broken:
-        run_plan(chosen)
+    assert_killed(RECOVERS_LATE, lambda: run_plan(chosen))
 
 
-async def _licenses_in_one_entry(*licenses: tuple[int, int]) -> str:
-    """Install licenses, each (newer by, seats), at once; returns what the checker has found."""
+async def _licenses_in_one_entry(*licenses: tuple[int, int]):
+    """Install licenses, each (newer by, seats), at once. Raise what the checker has found."""
     async with InProcessPool(3, threshold=1.0) as pool:
         checker = Checker(pool, Holders())
         await pool.install({"cad": SEATS})
@@ -107,4 +119,5 @@ async def _licenses_in_one_entry(*licenses: tuple[int, int]) -> str:
         assert sum(counts) == 1 + len(licenses)
         assert max(counts) >= len(licenses)
         assert server.state.license.sequence == now + max(by for by, _ in licenses)
-        return str(checker.fault or "")
+        if checker.fault is not None:
+            raise checker.fault

@@ -1,46 +1,30 @@
-"""The simulation can fail: a product with any one of its rules removed is caught.
+"""The simulation can fail: it kills every mutant that removes one rule of the protocol.
 
-Each mutation takes one rule of the protocol away. It must be caught within the number of
-seeds that stands beside it, by its scenario, or by both, and there the product itself must
-pass. The rules of the engine are removed in `simulation.engine`.
+Each mutant must be killed within its number of seeds, by its scenario, or by both, and the
+unmutated product must pass the same run. The engine's guards are removed in `simulation.engine`.
 """
 
-from functools import partial
-
 import pytest
+from support.mutants import assert_killed, assert_killed_by_a_seed
 
-from licraft.errors import InvariantBroken
-from simulation.mutation import mutated
 from simulation.planted import MUTATIONS
 from simulation.run import plan, run_plan
+
+pytestmark = pytest.mark.mutant
 
 FIRST = 7
 BY_SEEDS = [m for m in MUTATIONS if m.seeds]
 BY_SCENARIO = [m for m in MUTATIONS if m.scenario]
 
 
-@pytest.mark.parametrize("mutation", BY_SCENARIO, ids=str)
-def test_a_missing_rule_is_noticed_by_its_scenario(mutation):
-    mutation.scenario()
-    assert _notices(mutation, mutation.scenario)
+@pytest.mark.parametrize("mutant", BY_SCENARIO, ids=str)
+def test_a_mutant_is_killed_by_its_scenario(mutant):
+    assert_killed(mutant, mutant.scenario)
 
 
-@pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("mutation", BY_SEEDS, ids=str)
-def test_a_missing_rule_is_noticed(mutation):
-    for seed in range(FIRST, FIRST + mutation.seeds):
-        run = partial(run_plan, plan(seed, **mutation.plan))
-        if _notices(mutation, run):
-            run()  # The product itself passes.
-            return
-    pytest.fail(f"not noticed within {mutation.seeds} seeds: {mutation.name}")
-
-
-def _notices(mutation, run) -> bool:
-    with mutated(mutation):
-        try:
-            run()
-        except (AssertionError, InvariantBroken, ValueError):
-            return True  # SafetyBroken is the first of them; the last is a record's own alarm.
-    return False
+@pytest.mark.parametrize("mutant", BY_SEEDS, ids=str)
+def test_a_missing_rule_is_noticed(mutant):
+    """If this gets slow, set the mutant's `first_seed` to the seed that `pytest -rP` shows."""
+    seeds = range(FIRST, FIRST + mutant.seeds)
+    assert_killed_by_a_seed(mutant, lambda seed: run_plan(plan(seed, **mutant.plan)), seeds)

@@ -99,8 +99,11 @@ class Checker:
 
     def lived(self, life: asyncio.Task[None]):
         """A client has ended: by itself, or because an answer has broken a promise."""
-        if not life.cancelled() and (fault := life.exception()) is not None:
-            self._broken(f"{type(fault).__name__}: {fault}")
+        if life.cancelled() or (fault := life.exception()) is None:
+            return
+        if not isinstance(fault, AssertionError):
+            raise fault  # A crash is not a finding of the checkers. The event loop ends the run.
+        self._broken(f"{type(fault).__name__}: {fault}")
 
     def told(self, order: str, what: Told):
         """An administrator has been told what became of an order."""

@@ -9,15 +9,17 @@ import subprocess
 import sys
 from collections import Counter
 from dataclasses import replace
+from functools import partial
 
 import pysyncobj.syncobj
 import pytest
 from click.testing import CliRunner
+from support.mutants import Mutant, MutantSurvived, try_to_kill
 
 from simulation.engine.faults import WEIGHTS
 from simulation.engine.operators import Change, Kind
 from simulation.engine.plan import SWITCHES, command_of, plan
-from simulation.engine.run import main, run_plan, try_plan
+from simulation.engine.run import main, run_plan
 
 CATCH_WITHIN = 200
 COUNTED_WRONGLY = re.compile("lead term|leads term .* where .* count since|two majorities")
@@ -38,7 +40,7 @@ def test_nothing_that_raft_promises_is_broken_and_the_pool_recovers(servers, see
     run_plan(plan(seed, servers, membership="all" if seed % 2 else "none"))
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("servers", [3, 5])
 def test_all_that_can_happen_happens_and_breaks_nothing(servers):
@@ -51,7 +53,7 @@ def test_all_that_can_happen_happens_and_breaks_nothing(servers):
         assert happened[what], what
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.timeout(600)
 def test_members_that_change_amid_faults_break_nothing():
     happened = Counter()
@@ -62,6 +64,7 @@ def test_members_that_change_amid_faults_break_nothing():
         assert happened[kind.value], kind
 
 
+@pytest.mark.mutant
 @pytest.mark.parametrize(
     ("without", "first"),
     [
@@ -70,31 +73,35 @@ def test_members_that_change_amid_faults_break_nothing():
         ("S4 S5 S6 S7 S8", 1),
         # Of the network's guards only these are missed singly or in pairs; the first seeds
         # that miss them are further on.
-        ("S5", 38),
-        ("S4 S7", 1),
+        ("S5", 40),
+        ("S4 S7", 4),
     ],
 )
 def test_without_a_guard_the_simulation_finds_what_it_is_for(without, first):
-    caught = first_failure(without, first, "some", re.compile(""))
-    assert "what happened before:" in caught.failure
+    assert "what happened before:" in first_failure(without, first, "some")
 
 
 # The rules of counting, one without the other: `licraft.replication.membership`. Without M4 two
 # that were removed have to elect one another: that is rare.
+@pytest.mark.mutant
 @pytest.mark.parametrize(("without", "first"), [("M1", 140), ("M2", 90), ("M3", 99), ("M4", 155)])
 def test_without_a_rule_of_counting_majorities_do_not_meet(without, first):
-    assert "--membership all" in first_failure(without, first, "all", COUNTED_WRONGLY).failure
+    assert "--membership all" in first_failure(without, first, "all", COUNTED_WRONGLY)
 
 
-def first_failure(without, first, membership, failure):
-    """What the first seed that fails like this has found, without some guards."""
-    left_out = frozenset(without.split())
+def first_failure(without, first, membership, pattern=""):
+    """Return the report of the first seed that fails like `pattern` without some guards."""
+    mutant, left_out = Mutant(f"without {without}", {}), frozenset(without.split())
     for seed in range(first, CATCH_WITHIN + 1):
-        found = try_plan(plan(seed, without=left_out, membership=membership))
-        if found.result is None and failure.search(found.failure):
-            assert f"--seeds {seed} " in found.failure
-            return found
-    pytest.fail(f"not noticed within {CATCH_WITHIN} seeds: without {without}")
+        chosen = plan(seed, without=left_out, membership=membership)
+        failure = try_to_kill(mutant, partial(run_plan, chosen))
+        if failure is not None and re.search(pattern, str(failure)):
+            print(f"with seed {seed}")
+            run_plan(replace(chosen, without=frozenset()))
+            report = "\n".join((str(failure), *failure.__notes__))
+            assert f"--seeds {seed} " in report
+            return report
+    raise MutantSurvived(f"{mutant}, up to seed {CATCH_WITHIN}")
 
 
 def test_only_seeds_of_the_membership_kind_change_members():

@@ -1,15 +1,21 @@
-"""The tests of interruptions and of awkward callbacks can fail: each of these faults is noticed."""
+"""The tests of interruptions and of awkward callbacks can fail: they kill each of these mutants."""
 
 import asyncio
+import gc
 import logging
 import threading
+import time
+from unittest.mock import patch
 
 import pytest
+import test_awkward_callbacks
 from driver import Driver, ThreadDriver, cancel, close_elsewhere, ctrl_c, interrupt
-from simulation.mutation import Mutation, mutated
+from simulation.mutation import Mutation
+from support.mutants import assert_killed
 from test_awkward_callbacks import Program, asks, checks_in, looks, raises
 from test_interrupted_bookings import agrees, give_back, nothing, take, takes
 from test_interruptions import checkin, checkin_in_thread, checkout, checkout_in_thread, follow
+from whole_pool import WholePool
 
 from licraft.client import own_thread, sync_client, teller
 from licraft.client.async_client import AsyncClient
@@ -20,11 +26,11 @@ from licraft.client.own_thread import OwnThread
 from licraft.client.seats import Hold
 
 
-async def released_by_its_caller(self, *holds):
+async def released_by_its_caller(self, hold, *others):
     """Seats are given back only for as long as the caller waits."""
-    held = [hold for hold in holds if hold.returned()]
-    for hold in held:
-        self._keeper.drop(hold)
+    held = [each for each in (hold, *others) if each.returned()]
+    for each in held:
+        self._keeper.drop(each)
     homes = by_home(held).items()
     return all(await asyncio.gather(*(self._keeper.give_back(t, url) for url, t in homes)))
 
@@ -44,7 +50,8 @@ def logged_at_once(self, level, text, about, context):
     logging.getLogger("licraft.client").log(level, text, *about)
 
 
-_look, _report, _tenure, _lock = Keeper._look, Keeper._report, Hold.tenure, threading.Lock()
+_look, _report, _tenure = Keeper._look, Keeper._report, Hold.tenure
+_reading, _deadlock = threading.local(), threading.Event()
 
 
 def looked_at_no_more(self):
@@ -56,16 +63,62 @@ def looked_at_no_more(self):
         raise
 
 
-def told_twice(self, *given):
+def told_twice(self, hold, refusal=None):
     """A loss is told once more."""
-    _report(self, *given)
-    _report(self, *given)
+    _report(self, hold, refusal)
+    _report(self, hold, refusal)
 
 
 def read_with_a_lock(self):
     """Reading a seat takes a lock, which a signal's handler may want as well."""
-    with _lock:
+    if getattr(_reading, "locked", False):
+        _deadlock.set()
+        threading.Event().wait()  # This is what a lock does to the thread that already holds it.
+    _reading.locked = True
+    try:
         return _tenure(self)
+    finally:
+        _reading.locked = False
+
+
+def never_own_thread():
+    """A call from the client's own thread waits for that thread."""
+    if threading.get_ident() in own_thread.running:
+        _deadlock.set()
+    return False
+
+
+def run_until_deadlock(program):
+    """Run a program, but wait for it only briefly once a mutant has reached its deadlock.
+
+    A short timeout alone would also expire for a correct client on a busy machine.
+    """
+    thread, join = program._thread, program._thread.join
+
+    def join_briefly(timeout_s):
+        until_s = time.monotonic() + timeout_s
+        while thread.is_alive() and not _deadlock.is_set() and time.monotonic() < until_s:
+            join(0.01)
+        join(0.5)
+
+    with patch.object(thread, "join", join_briefly):
+        program.run()
+
+
+def log_to_a_window():
+    """Run a program whose log handler waits for its main thread.
+
+    If the client's own thread calls the handler, the two wait for each other until the handler
+    times out. Only then is that timeout shortened.
+    """
+
+    def asks_impatiently(program):
+        if own_thread.is_own_thread():
+            test_awkward_callbacks.WAITS_S = 0.05
+        asks(program)
+
+    with patch.object(test_awkward_callbacks, "WAITS_S", test_awkward_callbacks.WAITS_S):
+        Program("log", asks_impatiently).run()
 
 
 def never_finished(self):
@@ -82,7 +135,7 @@ async def read_on(self, work):
     return await work
 
 
-FAULTS = [
+MUTANTS = [
     Mutation(
         "a cancelled checkin",
         {(AsyncClient, "release"): released_by_its_caller},
@@ -127,6 +180,7 @@ FAULTS = [
         "a loss that is told twice",
         {(Keeper, "_report"): told_twice},
         scenario=lambda: Program("on_lost", looks).run(),
+        killed_by="2 calls",
     ),
     Mutation(
         "a log handler that raises",
@@ -136,28 +190,50 @@ FAULTS = [
     Mutation(
         "a log handler that waits for a window",
         {(teller._Log, "_log"): logged_at_once},
-        scenario=lambda: Program("log", asks).run(),
+        scenario=log_to_a_window,
+        killed_by="the callback waits for the client",
     ),
     Mutation(
         "a finalizer that checks in",
-        {(own_thread, "is_own_thread"): bool},
-        scenario=lambda: Program("finalizer", checks_in).run(),
+        {(own_thread, "is_own_thread"): never_own_thread},
+        scenario=lambda: run_until_deadlock(Program("finalizer", checks_in)),
+        killed_by="the program hangs",
     ),
     Mutation(
         "a signal's handler that checks in",
         {(Hold, "tenure"): read_with_a_lock},
-        scenario=lambda: Program("signal", checks_in).run(),
+        scenario=lambda: run_until_deadlock(Program("signal", checks_in)),
+        killed_by="the program hangs",
     ),
 ]
 
 
+@pytest.fixture(autouse=True)
+def _clean_up(monkeypatch):
+    """End the programs and the pools that a mutant leaves behind."""
+    pools, enter = [], WholePool.__aenter__
+
+    async def enter_and_record(pool):
+        pools.append(pool)
+        return await enter(pool)
+
+    monkeypatch.setattr(WholePool, "__aenter__", enter_and_record)
+    yield
+    if _deadlock.is_set():
+        _deadlock.clear()
+        # Python would wait for a deadlocked client when it exits.
+        own_thread.running.clear()
+        sync_client._clients.clear()
+    for pool in pools:
+        asyncio.run(pool.__aexit__(None, None, None))
+    pools.clear()
+    gc.collect()
+
+
+@pytest.mark.mutant
 @pytest.mark.filterwarnings("ignore:nothing refers to a seat")
-@pytest.mark.parametrize("fault", FAULTS, ids=str)
-def test_a_planted_fault_is_noticed(fault, monkeypatch):
-    monkeypatch.setattr("test_awkward_callbacks.HANGS_S", 1.0)
-    monkeypatch.setattr("test_awkward_callbacks.WAITS_S", 0.5)
-    with mutated(fault), pytest.raises(AssertionError):
-        fault.scenario()
-    # A client that hangs would be waited for when Python ends.
-    own_thread.running.clear()
-    sync_client._clients.clear()
+@pytest.mark.filterwarnings(r"ignore:unclosed file .*\.lock:ResourceWarning")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed(mutant, mutant.scenario)
