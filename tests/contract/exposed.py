@@ -55,7 +55,7 @@ def free_ports(count: int) -> list[int]:
     return ports
 
 
-def wait_for(condition: Callable[[], object], timeout_s: float = 10.0):
+def wait_for(condition: Callable[[], object], timeout_s: float = 20.0):
     deadline = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline, "the condition did not come true in time"
@@ -174,7 +174,7 @@ class GuardedExposed:
 
     def stop(self):
         self._stopping()
-        self.thread.join(10.0)
+        self.thread.join(20.0)
 
     @property
     def log(self) -> list[tuple[bytes, int, int]]:
@@ -240,7 +240,7 @@ class Intruder:
     """A plain TCP connection to a port of this machine."""
 
     def __init__(self, port: int):
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout=5.0)
+        self._socket = socket.create_connection(("127.0.0.1", port), timeout=20.0)
 
     def send(self, data: bytes) -> bool:
         """Send; whether the other side has left the connection open until then."""
@@ -268,7 +268,7 @@ class Intruder:
         length = struct.unpack_from("i", data)[0]
         return pickle.loads(zlib.decompress(data[4 : 4 + length]))
 
-    def is_shut_out(self, within_s: float = 5.0) -> bool:
+    def is_shut_out(self, within_s: float = 20.0) -> bool:
         """Whether the other side closes the connection, whatever it says before."""
         self._socket.settimeout(within_s)
         with contextlib.suppress(ConnectionError):

@@ -128,7 +128,7 @@ def run_out_of_descriptors(case: str, directory: str):
         time.sleep(0.3)
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
         caller.close()
-        deadline = time.monotonic() + 5.0
+        deadline = time.monotonic() + 20.0
         while not (again := served()) and guarded and time.monotonic() < deadline:
             time.sleep(0.05)
         print("served" if again else "refused")

@@ -486,7 +486,7 @@ class Wire:
         self.writer.write(data)
         await self.writer.drain()
 
-    async def answer(self, timeout_s: float = 5.0, head: bool = False) -> Raw:
+    async def answer(self, timeout_s: float = 20.0, head: bool = False) -> Raw:
         """The next answer, with a Content-Length or chunked; raises IncompleteReadError at EOF."""
         async with asyncio.timeout(timeout_s):
             lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().split("\r\n")
@@ -495,7 +495,7 @@ class Wire:
             body = await self.reader.readexactly(length)
             return Raw(int(lines[0].split(" ")[1]), headers, body)
 
-    async def closed(self, timeout_s: float = 5.0) -> bytes:
+    async def closed(self, timeout_s: float = 20.0) -> bytes:
         """What comes until the server closes; a reset counts as closing."""
         async with asyncio.timeout(timeout_s):
             try:
@@ -536,7 +536,7 @@ def run(test: Coroutine[Any, Any, Any]) -> Any:
     return uvloop.run(asyncio.wait_for(test, 60))
 
 
-async def until(condition: Callable[[], object], timeout_s: float = 5.0):
+async def until(condition: Callable[[], object], timeout_s: float = 20.0):
     """Wait until a condition holds; raises TimeoutError."""
     async with asyncio.timeout(timeout_s):
         while not condition():  # noqa: ASYNC110  # what is watched has no event to wait on

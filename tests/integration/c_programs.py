@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import threading
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -101,7 +102,12 @@ class Program:
         """Give all back; fail if a sanitizer has found something."""
         if self.process.poll() is None:
             self.process.stdin.close()
-        rest, found = self.process.stdout.read(), self.process.stderr.read()
+        watchdog = threading.Timer(60, self.process.kill)
+        watchdog.start()
+        try:
+            rest, found = self.process.stdout.read(), self.process.stderr.read()
+        finally:
+            watchdog.cancel()
         assert (self.process.wait(20), found) == (0, ""), found[-6000:]
         self.lost += [line for line in rest.splitlines() if line.startswith("lost")]
 

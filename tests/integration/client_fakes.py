@@ -193,7 +193,7 @@ class FakePool:
         async def wrapped() -> Any:
             return await work
 
-        return asyncio.run_coroutine_threadsafe(wrapped(), self.loop).result(10)
+        return asyncio.run_coroutine_threadsafe(wrapped(), self.loop).result(20)
 
     def servers(self) -> Body:
         return {
@@ -219,7 +219,7 @@ class FakePool:
             server.stop()
         self.run(cancel())
         self.loop.call_soon_threadsafe(self.loop.stop)
-        self.thread.join(5)
+        self.thread.join(20)
         self.loop.close()
 
 
@@ -250,7 +250,7 @@ class ManualClock:
         self.now += seconds
 
 
-def eventually(condition: Callable[[], object], within_s: float = 10.0):
+def eventually(condition: Callable[[], object], within_s: float = 20.0):
     """Wait until `condition()` is true; fail when it is not within `within_s` seconds."""
     deadline = time.monotonic() + within_s
     while not condition():

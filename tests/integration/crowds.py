@@ -167,7 +167,7 @@ def knock(port: int, tls: ssl.SSLContext, over: threading.Event) -> int:
         times += 1
         with (
             contextlib.suppress(OSError),
-            socket.create_connection(("127.0.0.1", port), timeout=5.0) as sock,
+            socket.create_connection(("127.0.0.1", port), timeout=20.0) as sock,
             tls.wrap_socket(sock) as secured,
         ):
             secured.recv(1)
@@ -194,7 +194,7 @@ class Pour:
         while not over.is_set():
             with (
                 contextlib.suppress(OSError),
-                socket.create_connection(("127.0.0.1", self.port), timeout=5.0) as sock,
+                socket.create_connection(("127.0.0.1", self.port), timeout=20.0) as sock,
                 self.tls.wrap_socket(sock) as secured,
             ):
                 secured.sendall(self.hello)

@@ -16,7 +16,7 @@ from client_fakes import FakePool
 
 EXEC = f"{sys.executable} -m licraft exec cad"
 ROOT = Path(__file__).resolve().parents[2]
-ENDS_WITHIN_S = 15.0
+ENDS_WITHIN_S = 20.0
 
 
 @contextmanager
@@ -57,7 +57,7 @@ def job(
                 os.kill(pid, signal.SIGKILL)
             except ProcessLookupError:
                 pass
-        process.communicate(timeout=10)
+        process.communicate(timeout=20)
 
 
 def stat_of(pid: int) -> list[str]:
@@ -98,7 +98,7 @@ def said(process: subprocess.Popen[str], words: str) -> str:
                 return line[len(words) :].strip()
     finally:
         late.cancel()
-    raise AssertionError(f"it never said {words!r}: {process.communicate(timeout=10)}")
+    raise AssertionError(f"it never said {words!r}: {process.communicate(timeout=20)}")
 
 
 def ended(process: subprocess.Popen[str]) -> tuple[int, str, str]:

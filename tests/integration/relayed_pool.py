@@ -3,7 +3,6 @@
 import contextlib
 import os
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -14,8 +13,8 @@ from support.processes import Answer, ServerPool, wait_for
 from support.relays import Network
 
 SAMPLE_S = 0.02
-COMMITS_WITHIN_S = 10.0
-AGREE_WITHIN_S = 10.0
+COMMITS_WITHIN_S = 20.0
+AGREE_WITHIN_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +96,7 @@ class RelayedPool(ServerPool):
         """The log index that a server has applied."""
         return int(self.get(name, "/v1/pool")["applied_index"])
 
-    def wait_alike(self, within_s: float = 10.0):
+    def wait_alike(self, within_s: float = 20.0):
         """Wait until all servers have applied what the furthest had, and hold the same state."""
         index = max(self.applied(name) for name in self.names)
         self.wait_everywhere(lambda name: self.applied(name) >= index, within_s, "all applied")
@@ -105,11 +104,10 @@ class RelayedPool(ServerPool):
         assert len(texts) == 1
         assert self.unbalanced() == []
 
-    def commit_at(self, name: str) -> float:
-        """Commit a new license file at a server; the seconds that took, repeats included."""
+    def commit_at(self, name: str):
+        """Commit a new license file at a server, with retries."""
         self._sequence += 1
         text = self.license_text({"cad": 100 + self._sequence}, sequence=self._sequence)
-        begun = time.monotonic()
 
         def installed() -> bool:
             answer = self.propose_license(name, text)
@@ -117,7 +115,6 @@ class RelayedPool(ServerPool):
             return answer.status == 200 or answer.code == "stale_sequence"
 
         wait_for(installed, COMMITS_WITHIN_S, f"a commit at {name}")
-        return time.monotonic() - begun
 
     def propose_license(self, name: str, text: str) -> Answer:
         """Ask a server once to install a license file."""

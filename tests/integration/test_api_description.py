@@ -126,10 +126,10 @@ def port():
 
     thread = threading.Thread(target=lambda: uvloop.run(serve()))
     thread.start()
-    port, stop = started.result(timeout=10)
+    port, stop = started.result(timeout=20)
     yield port
     stop()
-    thread.join(timeout=10)
+    thread.join(timeout=20)
 
 
 def test_a_generic_tool_finds_no_difference(port, tmp_path):

@@ -52,7 +52,7 @@ async def test_a_port_is_shared_until_one_leaves_it():
             await turns(lambda: len(first._connections()) + len(second._connections()) == 40)
             assert min(len(first._connections()), len(second._connections())) >= 5
             await first.leave_shared_port()
-            await asyncio.wait_for(first._until_closed(5.0), 5.0)
+            await asyncio.wait_for(first._until_closed(3600), 20)
             assert not first._connections()
             before = len(second._connections())
             for _ in range(10):

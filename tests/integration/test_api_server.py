@@ -90,7 +90,7 @@ async def test_a_handshake_that_does_not_come_is_ended(certificate):
         FakeLicenseServer(), tls=certificate, limits=ConnectionLimits(handshake_s=0.2)
     ) as server:
         wire = await Wire.to(server.port)
-        assert await wire.closed(3) == b""
+        assert await wire.closed() == b""
 
 
 async def test_a_renewed_certificate_is_used_for_new_connections(certificate, tmp_path):
@@ -208,7 +208,7 @@ async def test_date_is_kept_current():
     async with serving(FakeLicenseServer()) as server:
         wire = await Wire.to(server.port)
         dates = set()
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             while len(dates) < 2:
                 await wire.send(checkout())
                 dates.add((await wire.answer()).headers["date"])

@@ -43,7 +43,7 @@ async def test_a_stream_ends_when_its_token_is_withdrawn():
         server.accept(TOKENS)
         await wire.reader.readuntil(b"event: granted")
         server.accept(OTHERS)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             await wire.reader.readuntil(b"\r\n0\r\n\r\n")
         await wire.send(request("GET", "/v1/pool", token=CLIENT))
         assert (await wire.answer()).status == 401

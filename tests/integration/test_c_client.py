@@ -18,7 +18,18 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from c_programs import MEMORY, ROOT, SAID, SLICE_S, SOURCES, STRICT, THREADS, Program, build
+from c_programs import (
+    MEMORY,
+    ROOT,
+    SAID,
+    SLICE_S,
+    SOURCES,
+    STRICT,
+    THREADS,
+    Program,
+    build,
+    build_once,
+)
 from c_programs import begin_fixture as begin_fixture
 from c_programs import commands_fixture as commands_fixture
 from c_programs import reader_fixture as reader_fixture
@@ -36,6 +47,17 @@ pytest_plugins = ["support.pool_fixtures"]
 pytestmark = pytest.mark.timeout(120)
 
 NO_SEATS, UNKNOWN, NOT_PROVED, INVALID, UNAVAILABLE = 1, 2, 5, 6, 7
+
+
+@pytest.fixture
+def patient(pool, tmp_path_factory):
+    """A program whose waiting requests never time out during a test."""
+    built = build_once(
+        tmp_path_factory.getbasetemp(), "tests/commands.c", *MEMORY, "-DSLICE_S=3600.0"
+    )
+    program = Program(built, pool.urls, "secret")
+    yield program
+    program.close()
 
 
 def test_a_seat_is_checked_out_renewed_and_given_back(pool, begin):
@@ -60,12 +82,12 @@ def test_a_denial_says_why(pool, begin):
     assert program.do("valid 0").startswith("valid 0")
 
 
-def test_another_server_grants_when_the_first_one_hangs(pool, begin):
+@pytest.mark.parametrize("wait_s", [0, 3600])
+def test_another_server_grants_when_the_first_one_hangs(pool, patient, wait_s):
+    """With a long wait, only the unanswered health check can make the client move on."""
     pool.members[0].always |= {GRANT: Hang(), "/healthz": Hang()}
-    program = begin()
-    began_s = time.monotonic()
-    assert program.do("checkout 0 cad") == "checkout 0"
-    assert time.monotonic() - began_s < 3
+    assert patient.do(f"checkout 0 cad 1 {wait_s}") == "checkout 0"
+    eventually(lambda: pool.members[0].calls("/healthz"))
     assert len(pool.members[1].granted) == 1
 
 
@@ -108,14 +130,12 @@ def test_a_full_limit_is_waited_for_when_a_slice_is_over(pool, begin):
     assert program.do("checkout 1 cad 1 9") != "checkout 1", "more than the limit is final"
 
 
-def test_closing_the_client_ends_a_wait_in_another_thread(pool, begin):
-    pool.members[0].always[GRANT] = Hang()
-    program = begin()
-    program.tell("wait")
+def test_closing_the_client_ends_a_wait_in_another_thread(pool, patient):
+    for server in pool.members:
+        server.always[GRANT] = Hang()
+    patient.tell("wait")
     eventually(lambda: pool.members[0].calls(GRANT))
-    began_s = time.monotonic()
-    assert program.do("close") == f"waited {UNAVAILABLE} the client is being closed"
-    assert time.monotonic() - began_s < 2
+    assert patient.do("close") == f"waited {UNAVAILABLE} the client is being closed"
 
 
 def test_seats_that_came_late_are_renewed_before_the_program_gets_them(pool, begin):
@@ -173,8 +193,15 @@ def test_a_seat_ends_when_no_server_renews_it_and_is_not_revived(pool, begin):
     program = begin()
     began_s = time.monotonic()
     assert program.do("checkout 0 cad") == "checkout 0"
-    eventually(lambda: program.do("valid 0").startswith("valid 0"))
-    assert pool.ttl < time.monotonic() - began_s < 2 * pool.ttl
+    expired_s = time.monotonic() + pool.ttl
+    while True:
+        # Read before the query, so that a slow response cannot fail the test.
+        asked_s = time.monotonic()
+        if program.do("valid 0").startswith("valid 0"):
+            break
+        assert asked_s < expired_s, "the seat is valid after its ttl"
+        time.sleep(0.01)
+    assert time.monotonic() - began_s > pool.ttl
     ended = program.do("valid 0")
     assert "no license server has renewed it" in ended
     for server in pool.members:
@@ -392,7 +419,7 @@ def test_it_compiles_for_windows(commands, tmp_path):
     assert subprocess.run(command, **SAID).stderr == ""
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
 def test_no_seat_is_lost_or_too_many_while_servers_are_killed(make_pool, tmp_path, sanitizers):
     """Threads share fewer seats than they are, while one server after the other is killed."""
@@ -419,7 +446,7 @@ def test_no_seat_is_lost_or_too_many_while_servers_are_killed(make_pool, tmp_pat
     eventually(lambda: pool.feature(pool.leader())["in_use"] == 0)
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
 def test_no_seat_is_too_many_while_requests_end_at_any_moment(make_pool, tmp_path, sanitizers):
     """Twelve threads share five seats, and their program sleeps for longer than seats last."""

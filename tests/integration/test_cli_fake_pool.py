@@ -7,7 +7,6 @@ import re
 import signal
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from datetime import date
 from pathlib import Path
@@ -543,15 +542,23 @@ def test_exec_ends_the_command_when_the_seat_is_lost(pool):
 
 
 def test_exec_does_not_look_only_now_and_then(pool, monkeypatch):
-    """The news of a loss wakes it: here it would look again only after 20 s."""
+    """A lost seat wakes it up: it does not sleep until the seat would have expired."""
     monkeypatch.setattr("licraft.cli.common.job.LOOK_S", 60.0)
+    sigtimedwait, timed_out = signal.sigtimedwait, []
+
+    def recording_wait(signals, timeout_s):
+        info = sigtimedwait(signals, timeout_s)
+        if info is None:
+            timed_out.append(timeout_s)
+        return info
+
+    monkeypatch.setattr(signal, "sigtimedwait", recording_wait)
     alpha = pool.members[0]
     pool.ttl = 20.0
     alpha.plan(GRANT, Reply(201, lambda body: {**alpha.authorization(body), "heartbeat": 1.0}))
     alpha.plan(BEAT, LOST)
-    before = time.monotonic()
     assert licraft("exec", "cad", "--", "sh", "-c", ENDLESS).exit_code == 1
-    assert time.monotonic() - before < 10
+    assert [timeout_s for timeout_s in timed_out if timeout_s > pool.ttl / 2] == []
 
 
 def test_only_the_main_thread_takes_signals(pool):

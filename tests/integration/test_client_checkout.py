@@ -274,7 +274,7 @@ def test_closing_ends_a_waiting_checkout(pool):
     thread.start()
     eventually(lambda: pool.members[0].calls(GRANT))
     client.close()
-    thread.join(5)
+    thread.join(20)
     assert [type(error) for error in failed] == [ClientError]
     with pytest.raises(ClientError):
         client.checkout("cad")

@@ -356,7 +356,7 @@ def test_a_seat_to_which_nothing_refers_stays_and_is_told_at_its_next_heartbeat(
             clock.advance(20)
             eventually(lambda: len(pool.members[0].calls(BEAT)) > beats)
             client._runner.teller.hand_over(told.set)
-            told.wait(10)
+            told.wait(20)
 
         told = threading.Event()
         with pytest.warns(ResourceWarning, match="nothing refers to a seat") as warned:
@@ -412,7 +412,7 @@ def test_a_window_has_its_functions_run_in_its_own_thread(pool, clock, handler):
         client.checkout("cad", on_lost=lambda lost: threads.append(threading.current_thread()))
         revoke(pool, clock)
         while len(threads) < 2:
-            window.get(timeout=10)()
+            window.get(timeout=20)()
     assert set(threads) == {threading.current_thread()}
 
 
@@ -421,20 +421,20 @@ def test_a_window_goes_on_while_a_checkout_waits(pool):
     with Client(pool.urls, call=window.put) as client:
         waiting, done = client.checkout_soon("cad"), []
         waiting.add_done_callback(done.append)
-        assert waiting.result(10).valid
-        window.get(timeout=10)()
+        assert waiting.result(20).valid
+        window.get(timeout=20)()
         assert done == [waiting]
 
         alpha.plan(GRANT, problem(409, "no_seats"))
         with pytest.raises(NoSeatsAvailable):
-            client.checkout_soon("cad").result(10)
+            client.checkout_soon("cad").result(20)
 
         alpha.plan(GRANT, Reply(201, alpha.authorization, after_s=0.5))
         waiting = client.checkout_soon("sim", wait=60)
         eventually(lambda: len(alpha.calls(GRANT)) == 3)
         assert waiting.cancel()
         with pytest.raises(CancelledError):
-            waiting.result(10)
+            waiting.result(20)
         eventually(lambda: in_use(pool) == 1)
         waiting = client.checkout_soon("cad")
     assert waiting.done()
@@ -444,7 +444,7 @@ def test_plugins_share_a_seat_and_the_last_one_gives_it_back(pool, clock):
     told = []
     with Client(pool.urls, clock=clock) as client:
         waiting = [client.checkout_soon("cad", shared=True, on_lost=told.append) for _ in range(3)]
-        first, second, third = (one.result(10) for one in waiting)
+        first, second, third = (one.result(20) for one in waiting)
         assert first.id == second.id == third.id
         with client.checkout("cad", 2, shared=True) as other:
             assert other.id != first.id

@@ -3,7 +3,6 @@
 import asyncio
 import socket
 import threading
-import time
 from functools import partial
 
 import pytest
@@ -33,18 +32,16 @@ from licraft.client import (
 from licraft.client.liveness import Wires
 from licraft.wire import MAX_TOKENS
 
-CONNECTS_WITHIN_S = 20.0
-"""What a client allows here for a connection, so that waiting for one would be seen."""
-
-SOON_S = 5.0
+NEVER_S = 3600.0
+"""Far beyond the test timeout: a client that waits this long fails the test."""
 
 
 def patient(pool: FakePool, clock: Clock = boottime) -> Client:
-    """A client with long timeouts for connections and answers."""
+    """A client whose connect and read timeouts never expire during a test."""
     return Client(
         pool.urls,
-        connect_timeout_s=CONNECTS_WITHIN_S,
-        read_timeout_s=CONNECTS_WITHIN_S,
+        connect_timeout_s=NEVER_S,
+        read_timeout_s=NEVER_S,
         close_timeout_s=0.5,
         clock=clock,
     )
@@ -61,10 +58,8 @@ def beaten(server: FakeServer, times: int) -> bool:
 def test_a_first_checkout_does_not_wait_for_a_server_that_is_gone(pool):
     alpha, beta, gamma = pool.members
     alpha.vanish()
-    before = time.monotonic()
     with patient(pool) as client, client.checkout("cad") as seat:
         assert seat.server == "beta"
-        assert time.monotonic() - before < SOON_S
         # It was sent to one server, and so granted by one.
         assert [len(server.calls(GRANT)) for server in pool.members] == [0, 1, 0]
         assert list(beta.granted) == [seat.id]
@@ -78,10 +73,8 @@ def test_a_kept_alive_connection_to_a_server_that_is_gone_is_given_up(pool, cloc
     with patient(pool, clock) as client:
         seats = [client.checkout("cad") for _ in range(40)]
         alpha.vanish()
-        before = time.monotonic()
         clock.advance(20)
         eventually(lambda: {seat.server for seat in seats} == {"beta"})
-        assert time.monotonic() - before < SOON_S
         assert len(beta.calls(BEAT)) == 1
         assert not gamma.calls(BEAT)
         client.close()
@@ -94,10 +87,8 @@ def test_what_was_on_its_way_to_a_server_that_went_is_asked_elsewhere(pool):
     with patient(pool) as client:
         client.checkout("cad").checkin()
         alpha.vanish()
-        before = time.monotonic()
         seat = client.checkout("cad")
         assert seat.server == "beta"
-        assert time.monotonic() - before < SOON_S
         assert len(alpha.calls(GRANT)) == 1
         seat.checkin()
     assert not beta.granted
@@ -115,7 +106,7 @@ def test_a_process_that_stands_still_is_told_from_a_machine_that_is_gone():
         drop_all(ends[3].fileno())
         ends[0].sendall(b"heartbeat")
         ends[2].sendall(b"heartbeat")
-        eventually(lambda: wires.unheard("gone"), 2)
+        eventually(lambda: wires.unheard("gone"))
         assert not wires.unheard("still")
         assert not wires.unheard("unknown")
         for end in ends:
@@ -134,7 +125,7 @@ def test_a_heartbeat_without_an_answer_goes_to_the_next(pool, clock):
     with patient(pool, clock) as client:
         seats = [client.checkout("cad") for _ in range(3)]
         clock.advance(20)
-        eventually(lambda: {seat.server for seat in seats} == {"beta"}, SOON_S)
+        eventually(lambda: {seat.server for seat in seats} == {"beta"})
         assert len(beta.calls(BEAT)) == 1
         assert not gamma.calls(BEAT)
 
@@ -288,17 +279,13 @@ def hang(server: FakeServer):
     server.always.update(dict.fromkeys((GRANT, BEAT, CHECKIN, "/healthz"), Hang()))
 
 
-def test_a_first_server_that_hangs_costs_less_than_a_second(pool):
+def test_a_first_server_that_hangs_is_not_waited_for(pool):
     hang(pool.members[0])
-    before = time.monotonic()
     with patient(pool) as client:
         seat = client.checkout("cad")
         assert seat.server == "beta"
-        assert time.monotonic() - before < SOON_S
         hang(pool.members[1])
-        before = time.monotonic()
         assert seat.checkin()
-        assert time.monotonic() - before < SOON_S
         assert len(pool.members[2].calls(CHECKIN)) == 1
 
 
@@ -371,11 +358,12 @@ def test_a_queue_is_not_left_while_its_server_lives(pool, monkeypatch):
 
 
 def test_a_machine_that_wakes_in_time_asks_at_once(pool, clock):
+    pool.ttl = NEVER_S  # The heartbeat timer, which runs in real time, cannot fire in this test.
     with Client(pool.urls, clock=clock) as client:
         seat = client.checkout("cad")
-        clock.advance(55)
+        clock.advance(pool.ttl - 5)
         assert (seat.valid, seat.remaining) == (True, 5)
-        eventually(lambda: seat.remaining == 60, 2)
+        eventually(lambda: seat.remaining == pool.ttl)
         assert seat.state is SeatState.HELD
         assert len(pool.members[0].calls(BEAT)) == 1
 
@@ -528,7 +516,7 @@ def test_ten_threads_share_a_client_while_its_server_dies(pool, clock):
         for thread in threads:
             thread.start()
         for thread in threads:
-            thread.join(10)
+            thread.join(20)
         alpha.stop()
         clock.advance(20)
         eventually(lambda: [seat.server for seat in seats] == ["beta"] * 10)

@@ -27,7 +27,7 @@ def test_an_idle_seat_comes_back_after_a_warning(make_pool):
         time.sleep(4.0)  # Longer than the site's time: nothing tells of a seat that stays.
         assert seat.valid, "it was used"
         assert seat.idle() > 2.5
-        eventually(lambda: seat.lost, 8.0)
+        eventually(lambda: seat.lost)
         assert seat.lost_reason == "idle"
         assert told
         client.checkout("cad").checkin()

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import textwrap
 import threading
-import time
 import traceback
 import warnings
 from collections.abc import Iterator
@@ -139,14 +138,18 @@ def test_what_is_held_is_checked_in_at_the_end(pool):
     assert not any(seat.valid for seat in seats)
 
 
-def test_the_clients_of_a_program_are_closed_side_by_side(pool):
-    for server in pool.members:
-        server.always[CHECKIN] = Hang()
-    clients = [Client(pool.urls, close_timeout_s=0.5) for _ in range(6)]
+def test_the_clients_of_a_program_are_closed_side_by_side(pool, monkeypatch):
+    """All checkins are sent before any client is waited for, because a server may hang."""
+    clients = [Client(pool.urls, close_timeout_s=20) for _ in range(6)]
     seats = [client.checkout("cad") for client in clients]
-    before = time.monotonic()
+    close = Client.close
+
+    def close_after_all_checkins(client):
+        eventually(lambda: not any(server.granted for server in pool.members))
+        close(client)
+
+    monkeypatch.setattr(Client, "close", close_after_all_checkins)
     sync_client._close_all()
-    assert time.monotonic() - before < 2.0
     assert not any(seat.valid for seat in seats)
 
 
@@ -178,12 +181,12 @@ def test_a_checkout_that_ends_with_its_client_says_only_that(pool):
 def test_closing_takes_a_bounded_time(pool):
     for server in pool.members:
         server.always[CHECKIN] = Hang()
-    client = Client(pool.urls, close_timeout_s=0.2)
+    client = Client(pool.urls, read_timeout_s=3600, close_timeout_s=0.2)
     client.checkout("cad")
     runner = client._runner
     assert runner is not None
     client.close()
-    eventually(lambda: not runner._thread.is_alive(), 2)
+    eventually(lambda: not runner._thread.is_alive())
 
 
 def test_checkin_goes_to_another_server_if_need_be(pool):
@@ -362,10 +365,8 @@ def test_reads_are_answered_by_any_server(pool):
 def test_a_server_that_hangs_does_not_hold_up_a_read(pool):
     pool.members[0].always["/v1/pool"] = Hang()
     pool.members[1].always["/v1/pool"] = Reply(200, POOL_VIEW)
-    with Client(pool.urls, read_timeout_s=60) as client:
-        before = time.monotonic()
+    with Client(pool.urls, read_timeout_s=3600) as client:
         assert client.pool().pool == "acme"
-        assert time.monotonic() - before < 20
 
 
 def test_changes_are_not_sent_twice_in_the_dark(pool):

@@ -47,7 +47,7 @@ def test_they_outlive_their_server(enduring):
             async with client.checkout_all(BOTH) as seats:
                 before = seats["cad"].server
                 enduring.kill(before)
-                async with asyncio.timeout(15):
+                async with asyncio.timeout(20):
                     while before in {seat.server for seat in seats.values()}:
                         assert seats.valid
                         await asyncio.sleep(0.1)

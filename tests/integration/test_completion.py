@@ -12,6 +12,10 @@ import time
 from pathlib import Path
 
 import pytest
+from client_answers import pool_fixture as pool_fixture
+from client_fakes import Reply
+
+from licraft.cli.common.completion import PATIENCE_S
 
 pytest_plugins = ["support.pool_fixtures"]
 
@@ -59,12 +63,17 @@ def test_options_before_the_name_say_which_pool(calm):
     assert completed(line) == ["sim"]
 
 
+def test_a_slow_pool_is_not_waited_for(calm, pool):
+    """The response comes after completion gives up, but before the client's read timeout."""
+    server, features = pool.members[0], calm.get("alpha", "/v1/features").body
+    server.always["/v1/features"] = Reply(200, features, after_s=PATIENCE_S + 1)
+    assert completed("licraft free ", LICRAFT_SERVERS=server.url) == []
+
+
 def test_a_pool_that_does_not_answer_is_not_waited_for():
     with socket.create_server(("127.0.0.1", 0)) as silent:
         address = f"http://127.0.0.1:{silent.getsockname()[1]}"
-        begun = time.monotonic()
         assert completed("licraft free ", LICRAFT_SERVERS=address) == []
-        assert time.monotonic() - begun < 5
     assert completed("licraft free ", LICRAFT_SERVERS=address) == []
     assert completed("licraft free ", LICRAFT_SERVERS="ftp://x") == []
 

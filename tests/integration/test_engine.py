@@ -7,7 +7,6 @@ import errno
 import hashlib
 import os
 import threading
-import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -150,9 +149,9 @@ async def test_commits_from_leader_and_followers_reach_all(tmp_path):
     async with Pool(tmp_path) as pool:
         assert await pool.elected() == "alpha"  # the highest priority
         for name in NAMES:
-            await pool.engines[name].propose(b"first", 5.0)
+            await pool.engines[name].propose(b"first", 20.0)
             results = await asyncio.gather(
-                *(pool.engines[name].propose(b"%d" % n, 5.0) for n in range(200))
+                *(pool.engines[name].propose(b"%d" % n, 20.0) for n in range(200))
             )
             indices = [result[0] for result in results]
             assert indices == sorted(set(indices))
@@ -174,7 +173,7 @@ def test_the_same_on_the_loop_that_servers_use(tmp_path):
             await pool.elected()
             await pool.stop("gamma")
             for _ in range(100):
-                await pool.engines["beta"].propose(b"x", 5.0)
+                await pool.engines["beta"].propose(b"x", 20.0)
             await pool.start("gamma")
             await pool.same_everywhere()
             assert pool.machines["gamma"].restored_at > 0
@@ -183,19 +182,16 @@ def test_the_same_on_the_loop_that_servers_use(tmp_path):
         runner.run(scenario())
 
 
-async def test_the_survivors_of_a_killed_leader_commit_again_soon(tmp_path):
-    took = []
+async def test_the_survivors_of_a_killed_leader_commit_again(tmp_path):
+    """The deadline is tested in virtual time, in `tests/scenario/test_deadlines.py`."""
     async with Pool(tmp_path) as pool:
         for _ in range(5):
             leader = await pool.elected()
             await pool.commit(leader, b"before")
             pool.kill(leader)
-            started = time.monotonic()
             await pool.commit(next(iter(pool.engines)), b"after")
-            took.append(time.monotonic() - started)
             await pool.start(leader)
             await pool.same_everywhere()
-    assert sorted(took)[2] < 1.2
 
 
 async def test_nothing_acknowledged_is_lost_when_all_are_killed(tmp_path):
@@ -204,7 +200,7 @@ async def test_nothing_acknowledged_is_lost_when_all_are_killed(tmp_path):
         for _ in range(3):
             name = await pool.elected()
             for n in range(70):
-                await pool.engines[name].propose(b"%d" % n, 5.0)
+                await pool.engines[name].propose(b"%d" % n, 20.0)
                 committed += 1
             for other in NAMES:
                 pool.kill(other)
@@ -221,7 +217,7 @@ async def test_a_server_that_lags_catches_up_by_a_snapshot(tmp_path):
         await pool.stop("gamma")
         for _ in range(10):
             await asyncio.gather(
-                *(pool.engines["beta"].propose(bytes(300), 5.0) for _ in range(50))
+                *(pool.engines["beta"].propose(bytes(300), 20.0) for _ in range(50))
             )
         await pool.start("gamma")
         await pool.same_everywhere()
@@ -271,7 +267,7 @@ async def test_leadership_is_handed_over(tmp_path):
 async def test_a_pool_of_one(tmp_path):
     async with Pool(tmp_path, ("alpha",), compaction_entries=20) as pool:
         await pool.elected()
-        await asyncio.gather(*(pool.engines["alpha"].propose(b"x", 5.0) for _ in range(100)))
+        await asyncio.gather(*(pool.engines["alpha"].propose(b"x", 20.0) for _ in range(100)))
         pool.kill("alpha")
         await pool.start("alpha")
         await pool.elected()
@@ -285,12 +281,12 @@ async def test_large_commands_and_bounds(tmp_path):
         leader = await pool.elected()
         engine = pool.engines[pool.follower()]
         for size in (0, 65_535, 65_536, 131_072, MAX_COMMAND_BYTES):
-            result = await engine.propose(bytes(size), 10.0)
+            result = await engine.propose(bytes(size), 20.0)
             assert result[1] == size
         with pytest.raises(ValueError, match="at most"):
             await engine.propose(bytes(MAX_COMMAND_BYTES + 1), 1.0)
         results = await asyncio.gather(
-            *(pool.engines[leader].propose(b"x", 5.0) for _ in range(6)),
+            *(pool.engines[leader].propose(b"x", 20.0) for _ in range(6)),
             return_exceptions=True,
         )
         assert sum(isinstance(result, Overloaded) for result in results) == 2
@@ -301,7 +297,7 @@ async def test_a_machine_that_raises_stops_its_server_and_answers_nobody(tmp_pat
     async with Pool(tmp_path) as pool:
         leader = await pool.elected()
         with pytest.raises(OutcomeUnknown, match="not total"):
-            await pool.engines[leader].propose(b"raise", 5.0)
+            await pool.engines[leader].propose(b"raise", 20.0)
         # The next leader commits it too, and stops; then there is no majority to commit it.
         await until(lambda: len(pool.faults) == 2)
         assert {str(fault) for fault in pool.faults} == {"not total"}
@@ -318,7 +314,7 @@ async def test_a_full_disk_stops_the_server_before_it_acknowledges(tmp_path, mon
 
         monkeypatch.setattr(os, "fdatasync", full)
         with pytest.raises(OutcomeUnknown, match="No space left"):
-            await pool.engines["alpha"].propose(b"x", 5.0)
+            await pool.engines["alpha"].propose(b"x", 20.0)
         assert pool.machines["alpha"].count == 0
         assert isinstance(pool.faults[0], DataError)
         assert "journal" in str(pool.faults[0])
@@ -330,7 +326,7 @@ async def test_a_leader_with_a_slow_disk_steps_down_all_the_same(tmp_path, monke
 
     def slow(descriptor: int):
         stands.set()
-        goes_on.wait(20.0)
+        goes_on.wait(60.0)
         sync(descriptor)
 
     async with Pool(tmp_path) as pool:
@@ -343,7 +339,7 @@ async def test_a_leader_with_a_slow_disk_steps_down_all_the_same(tmp_path, monke
         try:
             await until(stands.is_set)
             await until(lambda: leader.status().leader is None)
-            await until(lambda: pool.changes > changes, 1.0)
+            await until(lambda: pool.changes > changes)
             assert not leader.status().leads
             assert not proposal.done()
             with pytest.raises(NotExecuted, match="no leader"):
@@ -368,7 +364,7 @@ async def test_what_one_server_may_have_proposed_is_bounded_in_bytes(tmp_path, m
         assert len(refused) == 4
         assert all("bytes wait already" in str(outcome) for outcome in refused)
         # What was taken on is executed, the leader keeps its place, and there is room again.
-        await follower.propose(b"x", 5.0)
+        await follower.propose(b"x", 20.0)
         await pool.same_everywhere()
         assert pool.engines[leader].status().term == term
         assert pool.machines[leader].count == 9
@@ -401,7 +397,7 @@ async def test_a_cancelled_proposer_harms_nobody(tmp_path):
     async with Pool(tmp_path) as pool:
         await pool.elected()
         engine = pool.engines[pool.follower()]
-        tasks = [asyncio.create_task(engine.propose(b"x", 5.0)) for _ in range(20)]
+        tasks = [asyncio.create_task(engine.propose(b"x", 20.0)) for _ in range(20)]
         await asyncio.sleep(0)
         for task in tasks[::2]:
             task.cancel()

@@ -22,7 +22,7 @@ async def test_a_long_log_reaches_a_follower_in_parts(tmp_path, monkeypatch):
         await pool.stop("gamma")
         for _ in range(30):
             await asyncio.gather(
-                *(pool.engines[leader].propose(bytes(10_000), 5.0) for _ in range(10))
+                *(pool.engines[leader].propose(bytes(10_000), 20.0) for _ in range(10))
             )
         await pool.start("gamma")
         await pool.same_everywhere()

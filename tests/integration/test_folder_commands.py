@@ -166,7 +166,7 @@ def test_a_pool_whose_certificates_have_expired_comes_back(old_pool, tmp_path):
         assert program.pool().pool == "acme"
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_a_lost_authority_is_replaced_while_programs_work(old_pool, tmp_path):
     pool = started(old_pool(400))
     old = {name: text(pool, name) for name in ("ca.crt", "gamma.crt", "gamma.key")}
@@ -197,13 +197,13 @@ def test_a_reload_keeps_the_certificate_if_the_new_one_would_be_refused(make_poo
     authority = Certificate(text(pool, "ca.crt"), text(pool, "ca.key"))
     write(pool, "alpha", issue(authority, "alpha", "127.0.0.1", ago(VALIDITY, -1)))
     pool.processes["alpha"].process.send_signal(signal.SIGHUP)
-    (line,) = wait_for(lambda: trouble(pool), 10, "it is told")
+    (line,) = wait_for(lambda: trouble(pool), 20, "it is told")
     assert re.search("stay as they were: .*alpha.crt: certificate has expired", line)
     run(pool, "renew")
     assert trouble(pool) == []
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_a_server_that_is_added_speaks_https_and_gets_the_next_token(old_pool):
     pool = started(old_pool(400, servers=1))
     api, peer = free_ports(2)
@@ -300,7 +300,7 @@ def change(pool, name, old, new):
     (pool.directory / f"{name}.yaml").write_text(text(pool, f"{name}.yaml").replace(old, new))
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_servers_are_restarted_one_by_one_and_the_leader_last(make_pool):
     pool = make_pool({"cad": 30}, ttl_s=20.0)
     assert run(pool, "deploy").count("reloaded") == 3

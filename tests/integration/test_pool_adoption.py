@@ -47,7 +47,7 @@ def fill(pool: ServerPool, feature: str = "cad") -> dict[str, str]:
     has = pool.allocated("alpha", feature)
     tokens = {name: pool.checkout(name, feature, count=own)["token"] for name, own in has.items()}
     # Who was full first may have borrowed from who was not yet, and given it back.
-    pool.wait_everywhere(lambda name: pool.allocated(name, feature) == has, 5, "seats are at rest")
+    pool.wait_everywhere(lambda name: pool.allocated(name, feature) == has, 20, "seats are at rest")
     return tokens
 
 
@@ -66,14 +66,14 @@ def test_r8_r16_the_clients_of_a_lost_leader_are_adopted_in_two_steps_and_once(m
     assert (adopted["server"], adopted["ttl"]) == (here, pool.ttl_s)
     # R40: the record of allocations, everywhere, has the seats where their holder is.
     after = before | {here: before[here] + before[home], home: 0}
-    pool.wait_everywhere(lambda name: pool.allocated(name) == after, 3, "the seats moved along")
+    pool.wait_everywhere(lambda name: pool.allocated(name) == after, 20, "the seats moved along")
     new = str(adopted["token"])
     assert pool.status_of(here, new) == "renewed"
     # The answer may have been lost: the old token finds it, and takes no second seat.
     again = result(pool.heartbeat(here, tokens[home]))
     assert (again["status"], again["token"]) == ("converted", new)
     # Nor does asking another server: what was adopted is asked for where it is now.
-    (moved,) = move(pool, there, tokens[home], 5)
+    (moved,) = move(pool, there, tokens[home], 20)
     assert (moved["status"], moved["server"]) == ("adopted", there)
     assert sum(line["count"] for line in pool.holders(here)) == 30
     for name in (here, there):
@@ -91,9 +91,9 @@ def test_r9_r17_a_client_that_leaves_a_server_that_works_takes_its_seats_along(m
     leader = pool.leader()
     home = pool.followers()[0]
     token = fill(pool)[home]
-    (moved,) = move(pool, leader, token, 5)
+    (moved,) = move(pool, leader, token, 20)
     assert (moved["status"], moved["server"]) == ("adopted", leader)
-    pool.wait_everywhere(lambda name: pool.allocated(name)[home] == 0, 3, "its seats are gone")
+    pool.wait_everywhere(lambda name: pool.allocated(name)[home] == 0, 20, "its seats are gone")
     assert pool.allocated(leader)[leader] == 20
     assert pool.checkout(home).code == "no_seats"
     # R9: from now on the leader has it on record.
@@ -140,7 +140,7 @@ def deploy(pool: ServerPool, seats: int, distribution: dict[str, int]):
             == distribution
         )
 
-    pool.wait_everywhere(deployed, 5, f"{seats} seats are where they should be")
+    pool.wait_everywhere(deployed, 20, f"{seats} seats are where they should be")
 
 
 def test_b13_b14_b15_a_fail_over_has_its_seats_from_one_source_after_the_other(make_pool):
@@ -151,7 +151,7 @@ def test_b13_b14_b15_a_fail_over_has_its_seats_from_one_source_after_the_other(m
     deploy(pool, 10, {lost: 10})
     granted = [pool.checkout(lost, count=count)["token"] for count in (2, 3, 4, 1)]
     # Once they have expired, nobody has a record of them: their heartbeats become requests.
-    wait_for(lambda: not pool.feature(lost)["in_use"], 3 * pool.ttl_s, "they have expired")
+    wait_for(lambda: not pool.feature(lost)["in_use"], 20 + pool.ttl_s, "they have expired")
     deploy(pool, 4, {lost: 4})
     deploy(pool, 12, {leader: 2, lost: 4, other: 3})
     assert pool.feature(here)["free"] == 3
@@ -160,13 +160,13 @@ def test_b13_b14_b15_a_fail_over_has_its_seats_from_one_source_after_the_other(m
     def reclaimed() -> bool:
         return any("its seats may be borrowed" in t for t in pool.get(here, "/v1/pool")["trouble"])
 
-    wait_for(reclaimed, 4 * pool.ttl_s, f"{lost} is reclaimed")
+    wait_for(reclaimed, 20 + pool.ttl_s, f"{lost} is reclaimed")
     had = {"leader": 2, "free": 3, "down": 4, "others": 3}
     for token in granted:
-        wait_for(lambda t=token: pool.status_of(here, t) == "converted", 5, "it has its seats")
+        wait_for(lambda t=token: pool.status_of(here, t) == "converted", 20, "it has its seats")
         gave = pool.feature(here)["borrowing"]["sources"]
         for before, source in itertools.pairwise(had):
             assert gave[source] == 0 or gave[before] == had[before], gave
     assert gave["others"]
     left = {leader: 0, here: sum(gave.values()), lost: 0, other: 3 - gave["others"]}
-    pool.wait_everywhere(lambda name: pool.allocated(name) == left, 5, "all know what was given")
+    pool.wait_everywhere(lambda name: pool.allocated(name) == left, 20, "all know what was given")

@@ -30,7 +30,7 @@ def on_every_disk(pool: ServerPool, count: int, *names: str) -> list[dict[str, A
     def same() -> bool:
         return all(len(lines(file_of(pool, name))) == count for name in chosen)
 
-    wait_for(same, 10, f"{count} records on every disk")
+    wait_for(same, 20, f"{count} records on every disk")
     texts = {file_of(pool, name).read_text() for name in chosen}
     assert len(texts) == 1
     return lines(file_of(pool, chosen[0]))

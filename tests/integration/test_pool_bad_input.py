@@ -6,7 +6,6 @@ import re
 import socket
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
@@ -18,8 +17,8 @@ from licraft.licensing.license_file import MAX_CODES
 
 pytest_plugins = ["support.pool_fixtures"]
 
-START_S = 15.0
-REFUSED_S = 15.0
+START_S = 60.0
+REFUSED_S = 60.0
 
 
 @pytest.fixture(autouse=True)
@@ -112,7 +111,7 @@ def test_a_request_that_is_half_sent_grants_nothing(calm):
             b'{"feature": "sim"' % calm.client.encode()
         )
         half.shutdown(socket.SHUT_WR)
-        half.settimeout(5)
+        half.settimeout(20)
         assert not half.recv(65536).startswith(b"HTTP/1.1 2")
     assert calm.holders("alpha", "?feature=sim") == []
 
@@ -221,7 +220,7 @@ def test_a_server_that_is_given_a_bad_license_file_says_so_and_goes_on(make_pool
         token = pool.checkout("alpha", count=5)["token"]
         wait_for(
             lambda: any("alpha.lic" in line for line in pool.get("alpha", "/v1/pool")["trouble"]),
-            5,
+            20,
             f"the trouble with a license file {kind} is told",
         )
         assert len(pool.checkin("alpha", token)["released"]) == 1
@@ -234,21 +233,18 @@ def test_a_file_at_the_limits_with_one_foreign_code_is_refused_and_holds_nobody_
     lines = "".join(f"- code: {code}\n" for code in codes)
     content = f"pool: acme\nsequence: 50\ncodes:\n{lines}".encode()
     follower = pool.followers()[0]
-    begun = time.monotonic()
+    incarnation = pool.incarnation(follower, follower)
     with ThreadPoolExecutor(1) as askers:
         refused = askers.submit(
             pool.ask, follower, "PUT", "/v1/license", content=content, timeout_s=REFUSED_S
         )
         granted = []
-        slowest_s = 0.0
         while not refused.done():
-            asked = time.monotonic()
             granted.append(pool.checkout(follower, "sim", id=f"while-{len(granted)}"))
-            slowest_s = max(slowest_s, time.monotonic() - asked)
     answer = refused.result()
-    took_s = time.monotonic() - begun
-    print(f"{len(content)} bytes refused in {took_s:.2f} s; slowest checkout {slowest_s:.3f} s")
-    assert slowest_s < pool.lease_s
+    # A server that blocks on the file loses its lease, and comes back as a new incarnation.
+    pool.wait_ready(follower)
+    assert pool.incarnation(follower, follower) == incarnation
     assert (answer.status, answer.code) == (422, "invalid_license"), answer.body
     assert f"line {3 + MAX_CODES}: code {MAX_CODES}: 1 of f999" in answer["detail"]
     # While it was being read, the same server went on granting.

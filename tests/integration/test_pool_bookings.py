@@ -46,7 +46,7 @@ def test_a_job_books_seats_and_its_commands_use_them(pool):
     assert denied.returncode == 1
     step = "exec", "cam", "-n", "2", "--", sys.executable, "-c", SHOW_ID
     assert pool.licraft(*step, at=third, LICRAFT_BOOKING="4711").stdout.startswith("4711@")
-    wait_for(lambda: idle(pool) == 6, 10, "the seats are back")
+    wait_for(lambda: idle(pool) == 6, 20, "the seats are back")
     listed = json.loads(pool.licraft("booking", "list", "--json").stdout)
     assert [(job["id"], job["state"]) for job in listed] == [("4711", "booked")]
     assert "cam=6 sim=1" in pool.licraft("booking", "list").stdout
@@ -101,7 +101,7 @@ def test_a_step_goes_on_when_its_server_is_killed(pool, monkeypatch):
             wait_for(lambda: seat.server != before, 40, "another server has it")
             assert seat.valid
             assert client.checkout("cam", 2).checkin()
-        wait_for(lambda: client.feature("cam").commuters == 7, 10, "the seats are back")
+        wait_for(lambda: client.feature("cam").commuters == 7, 20, "the seats are back")
 
 
 def test_another_time_than_one_to_come_is_refused(pool):

@@ -29,7 +29,7 @@ def test_a_certificate_that_expires_soon_is_trouble(make_pool, days_left, shown)
     certify(pool, "gamma", days_left)
     pool.start("gamma")
     pool.wait_ready()
-    wait_for(lambda: not pool.get("alpha", "/v1/pool")["trouble"] or shown, 10, "gamma is back")
+    wait_for(lambda: not pool.get("alpha", "/v1/pool")["trouble"] or shown, 20, "gamma is back")
     day = (datetime.now(UTC) + timedelta(days=days_left)).date().isoformat()
     for by in ("alpha", "gamma"):
         line = f"server gamma: its peer certificate expires on {day}: give it a new one"
@@ -51,8 +51,8 @@ def test_a_renewed_peer_certificate_is_taken_up_without_a_restart(make_pool):
     assert "its peer certificate expires" in str(pool.get("gamma", "/v1/pool")["trouble"])
     certify(pool, "gamma", 1000)
     reload(pool, "gamma")
-    wait_for(lambda: not pool.get("gamma", "/v1/pool")["trouble"], 10, "gamma has the new one")
-    wait_for(lambda: not pool.get("beta", "/v1/pool")["trouble"], 10, "beta has heard of it")
+    wait_for(lambda: not pool.get("gamma", "/v1/pool")["trouble"], 20, "gamma has the new one")
+    wait_for(lambda: not pool.get("beta", "/v1/pool")["trouble"], 20, "beta has heard of it")
 
 
 def test_an_authority_that_expires_soon_is_trouble(make_pool):
@@ -91,7 +91,7 @@ def test_tokens_change_while_programs_work(make_pool):
     for name in pool.names:
         wait_for(
             lambda at=name: pool.ask(at, "GET", "/v1/pool", token="the-new-one").status == 200,
-            10,
+            20,
             "new",
         )
         assert pool.ask(name, "GET", "/v1/pool", token=old).status == 200
@@ -99,7 +99,7 @@ def test_tokens_change_while_programs_work(make_pool):
     file.write_text("the-new-one\n")
     reload(pool)
     wait_for(
-        lambda: pool.status_of("alpha", seat) == "not_authorized", 10, "the old one is refused"
+        lambda: pool.status_of("alpha", seat) == "not_authorized", 20, "the old one is refused"
     )
     pool.client = "the-new-one"
     assert pool.status_of("alpha", seat) == "renewed"
@@ -110,6 +110,6 @@ def test_a_faulty_file_of_tokens_changes_nothing(make_pool):
     (pool.directory / "client.token").write_text(pool.admin)
     reload(pool)
     log = pool.directory / "alpha.log"
-    wait_for(lambda: "the access tokens stay as they were" in log.read_text(), 10, "it says so")
+    wait_for(lambda: "the access tokens stay as they were" in log.read_text(), 20, "it says so")
     assert "hold the same token" in log.read_text()
     assert pool.checkout("alpha").code == "unknown_feature"

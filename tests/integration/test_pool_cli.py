@@ -49,7 +49,7 @@ def running(pool: ServerPool, *arguments: str) -> Iterator[subprocess.Popen[str]
     finally:
         if process.poll() is None:
             process.kill()
-        process.communicate(timeout=10)
+        process.communicate(timeout=20)
 
 
 def quiet(shown: subprocess.CompletedProcess[str]) -> Any:
@@ -94,7 +94,7 @@ def test_checkout_authorizations_and_checkin(calm):
         assert line["client"]["pid"] == holder.pid
         assert held["id"] in calm.licraft("holders").stdout
         holder.send_signal(signal.SIGINT)
-        assert holder.wait(10) == 0
+        assert holder.wait(20) == 0
     assert as_json(calm, "authorizations")["authorizations"] == []
 
 
@@ -108,7 +108,7 @@ def test_an_administrator_checks_in_what_somebody_holds(calm):
         done = calm.licraft("revoke", id)
         assert done.returncode == 0, done.stderr
         assert as_json(calm, "authorizations")["authorizations"] == []
-        assert holder.wait(calm.ttl_s) == 1
+        assert holder.wait(20) == 1
         assert holder.stderr is not None
         assert "an administrator revoked the checkout" in holder.stderr.read()
 
@@ -135,7 +135,7 @@ def test_a_license_is_shown_verified_and_installed(calm, tmp_path):
         copy = calm.directory / "data" / name / "license.yaml"
         return bool(copy.read_text() == text == calm.get(name, "/v1/license")["text"])
 
-    calm.wait_everywhere(has_it, 5, "the newer file is installed and on disk")
+    calm.wait_everywhere(has_it, 20, "the newer file is installed and on disk")
     # Repeated, as after a lost answer, it is installed; another file of its number is refused.
     assert calm.licraft(*install).returncode == 0
     newer.write_text(calm.license_text({"cad": 500}, sequence=before["sequence"] + 1))
@@ -229,7 +229,7 @@ def test_the_demo_is_ready_soon_and_leaves_no_process(number):
         body = {"feature": "cad"}
         assert httpx.post(f"{url}/v1/authorizations", json=body, trust_env=False).status_code == 201
         process.send_signal(number)
-        assert process.wait(15) == 0
+        assert process.wait(20) == 0
         assert [pid for pid in pids if Path(f"/proc/{pid}").exists()] == []
 
 

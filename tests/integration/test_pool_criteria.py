@@ -39,7 +39,7 @@ def everywhere(pool: ServerPool, seats: dict[str, int], names: tuple[str, ...] =
     def seen() -> bool:
         return all(pool.allocated(name) == seats for name in names or pool.names)
 
-    wait_for(seen, 10, f"all see cad at {seats}")
+    wait_for(seen, 20, f"all see cad at {seats}")
 
 
 def all_know(pool: ServerPool, index: int, names: tuple[str, ...] = ()):
@@ -82,7 +82,7 @@ def test_b9_allocations_are_added_and_retired_at_any_server(make_pool):
     everywhere(pool, EVEN | {"beta": 23})
     shown = done(add(pool, second, -7))
     all_know(pool, shown["index"])
-    wait_for(lambda: pool.feature(first)["over"] == 0, 10, "seven seats retired")
+    wait_for(lambda: pool.feature(first)["over"] == 0, 20, "seven seats retired")
     # All would give up at once what one of them has to, and no more goes than that.
     assert (pool.feature(first)["deployed"], pool.feature(first)["free"]) == (83, 0)
     shown = done(add(pool, first, 17, "gamma"))
@@ -150,14 +150,14 @@ def test_the_command_line_changes_criteria_and_shows_them(make_pool):
     assert set_.returncode == 0, set_.stderr
     assert set_.stdout.startswith("cad: ")
     assert len(set_.stdout.splitlines()) == 1
-    wait_for(lambda: pool.allocated(first)[second] == 7, 10, "what is unused has moved")
+    wait_for(lambda: pool.allocated(first)[second] == 7, 20, "what is unused has moved")
     # The server hears with the other's next lease how many of its seats are in use.
-    wait_for(lambda: pool.feature(second)["servers"][first]["in_use"] == 3, 5, "it is known")
+    wait_for(lambda: pool.feature(second)["servers"][first]["in_use"] == 3, 20, "it is known")
     shown = pool.licraft("seats", "show", "cad", at=second, token=pool.client)
     assert "3 seats are in use and move when they are checked in" in shown.stdout
     assert all(word in shown.stdout for word in ("TARGET", "TO GIVE", *pool.names))
     pool.checkin(first, token)
-    wait_for(lambda: pool.allocated(second)[second] == 10, 10, "all has moved")
+    wait_for(lambda: pool.allocated(second)[second] == 10, 20, "all has moved")
     shown = pool.licraft("seats", "show", "cad", at=second)
     assert "done: every server has the seats that it should have" in shown.stdout
 
@@ -169,7 +169,7 @@ def test_the_command_line_changes_criteria_and_shows_them(make_pool):
 
     retired = pool.licraft("seats", "retire", "cad", "4", "--at", second, at=first)
     assert retired.returncode == 0, retired.stderr
-    wait_for(lambda: pool.feature(first)["deployed"] == 6, 10, "four seats have retired")
+    wait_for(lambda: pool.feature(first)["deployed"] == 6, 20, "four seats have retired")
     added = pool.licraft("seats", "add", "cad", "4", at=second)
     assert added.stdout == "cad: 10 of 10 licensed seats are in service\n"
     assert pool.licraft("seats", "add", "cad", "1", at=second).returncode == 1

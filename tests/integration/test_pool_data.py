@@ -35,7 +35,7 @@ def log_of(pool: ServerPool, name: str) -> str:
 def used(make_pool: MakePool) -> ServerPool:
     """A pool of three that has run, and was killed, the first server first."""
     pool = make_pool({"cad": 7}, servers=3)
-    pool.wait_everywhere(lambda name: pool.state_of("gamma", by=name) == "up", 10, "gamma is up")
+    pool.wait_everywhere(lambda name: pool.state_of("gamma", by=name) == "up", 20, "gamma is up")
     pool.kill("alpha")
     pool.kill("beta", "gamma")
     return pool

@@ -70,7 +70,7 @@ def test_b7_b8_b21_b22_the_distribution_is_changed(enduring):
     )
     wait_for(
         lambda: enduring.allocated("gamma") == {"alpha": 0, "beta": 60, "gamma": 40},
-        10,
+        20,
         "the seats have followed",
     )
 
@@ -89,7 +89,7 @@ def test_r10_r19_b32_a_file_is_installed(enduring):
         lambda license: license["sequence"] == 70 and license["text"].encode() == content,
     )
     copies = [enduring.directory / "data" / name / "license.yaml" for name in enduring.names]
-    wait_for(lambda: all(c.read_bytes() == content for c in copies), 10, "it is on every disk")
+    wait_for(lambda: all(c.read_bytes() == content for c in copies), 20, "it is on every disk")
     # Of the seven seats of the first license some were elsewhere already, and stay there.
     assert enduring.feature("gamma", "cam")["deployed"] == 50
     assert targets(enduring.feature("gamma", "cam")) == {"alpha": 0, "beta": 50, "gamma": 0}

@@ -1,4 +1,7 @@
-"""Servers are killed, paused and stopped; the others go on, and what was committed is kept."""
+"""Servers are killed, paused and stopped; the others go on, and what was committed is kept.
+
+The deadlines for recovery are tested in virtual time, in `tests/scenario/test_deadlines.py`.
+"""
 
 import signal
 import subprocess
@@ -14,8 +17,6 @@ from support.processes import ServerPool, wait_for
 
 pytest_plugins = ["support.pool_fixtures"]
 
-BORROWS_WITHIN_S = 2.0
-BACK_WITHIN_S = 5.0
 LICRAFT = [sys.executable, "-m", "licraft"]
 
 
@@ -31,34 +32,43 @@ def holding_program(pool: ServerPool, server: str, directory: Path) -> Iterator[
     environ = {**pool.environ, "LICRAFT_TOKEN": pool.client}
     process = subprocess.Popen(command, env=environ, stderr=subprocess.PIPE)
     try:
-        wait_for(lines.exists, 10, "the program runs")
+        wait_for(lines.exists, 20, "the program runs")
         yield lines
         (directory / "end").touch()
-        _, said = process.communicate(timeout=10)
+        _, said = process.communicate(timeout=20)
         assert process.returncode == 7, said
     finally:
         if process.poll() is None:
             process.send_signal(signal.SIGTERM)
-            process.wait(10)
+            process.wait(20)
 
 
-def borrow_until_done(pool: ServerPool, server: str) -> float:
-    """Take more seats at `server` than it has; the seconds until that is granted."""
-    begun = time.monotonic()
+def restart(pool: ServerPool, name: str):
+    """Start a server and wait until it is ready, which must not take a recovery period."""
+
+    def ready() -> bool:
+        answer = pool.get(name, "/readyz")
+        assert answer.body.get("state") != "recovering"
+        return answer.status == 200
+
+    pool.start(name)
+    wait_for(ready, 20, f"{name} is back")
+
+
+def borrow_until_done(pool: ServerPool, server: str):
+    """Take more seats at `server` than it has, and give them back."""
     count = pool.allocated(server)[server] + 1
     granted = wait_for(
         lambda: (a := pool.checkout(server, count=count, wait=5)).status == 201 and a,
-        10,
+        20,
         f"{server} borrows",
     )
-    took_s = time.monotonic() - begun
     assert pool.checkin(server, granted["token"])["released"]
-    return took_s
 
 
-@pytest.mark.parametrize("place", [0, pytest.param(2, marks=pytest.mark.long)])
+@pytest.mark.parametrize("place", [0, pytest.param(2, marks=pytest.mark.gate)])
 def test_a_server_is_killed_and_comes_back(make_pool, tmp_path, place):
-    pool = make_pool({"cad": 100})
+    pool = make_pool({"cad": 100}, ttl_s=15.0)
     leader = pool.leader()
     victim = [leader, *pool.followers()][place]
     others = [name for name in pool.names if name != victim]
@@ -68,9 +78,7 @@ def test_a_server_is_killed_and_comes_back(make_pool, tmp_path, place):
         # Checkouts at the others go on at once, from what they have.
         for name in others:
             assert pool.checkout(name).status == 201
-        took_s = borrow_until_done(pool, others[0])
-        print(f"borrowed {took_s:.2f} s after the loss of {victim} (leader: {leader})")
-        assert took_s < BORROWS_WITHIN_S
+        borrow_until_done(pool, others[0])
         # The program's seat is held at another server, before the lost one is back.
         user = wait_for(
             lambda: [
@@ -78,30 +86,27 @@ def test_a_server_is_killed_and_comes_back(make_pool, tmp_path, place):
                 for h in pool.holders(others[0])
                 if h["client"]["app"] == "__main__.py" and h["server"] in others
             ],
-            pool.ttl_s,
+            20,
             "the program's seat is held elsewhere",
         )
         assert len(user) == 1
 
-        begun = time.monotonic()
-        pool.start(victim)
-        wait_for(lambda: pool.ready(victim), BACK_WITHIN_S, f"{victim} is back")
-        back_s = time.monotonic() - begun
-        print(f"{victim} was back after {back_s:.2f} s")
-        assert back_s < BACK_WITHIN_S
+        restart(pool, victim)
         # The same boot: it grants at once, and knows what it had granted.
         assert pool.checkout(victim).status == 201
         assert [pool.status_of(victim, token) for token in held] == ["renewed"] * 3
         index = pool.get(others[0], "/v1/pool")["applied_index"]
-        wait_for(lambda: pool.get(victim, "/v1/pool")["applied_index"] >= index, 5, "it is current")
+        wait_for(
+            lambda: pool.get(victim, "/v1/pool")["applied_index"] >= index, 20, "it is current"
+        )
         assert pool.allocated(victim) == pool.allocated(others[0])
         assert pool.unbalanced() == []
         written = lines.stat().st_size
-        wait_for(lambda: lines.stat().st_size > written, 5, "the program still runs")
+        wait_for(lambda: lines.stat().st_size > written, 20, "the program still runs")
 
 
 def test_all_servers_are_killed_and_started_again(make_pool):
-    pool = make_pool({"cad": 100, "sim": 30}, ttl_s=15.0)
+    pool = make_pool({"cad": 100, "sim": 30}, ttl_s=60.0)
     # Seats have moved, so that the table is not what the license alone would give.
     tokens = [pool.checkout("gamma", count=60)["token"]]
     tokens += [pool.checkout(name, "sim", count=2)["token"] for name in pool.names]
@@ -112,16 +117,14 @@ def test_all_servers_are_killed_and_started_again(make_pool):
         cad = pool.feature("alpha")
         return cad["borrowing"]["pending"] == 0 and cad["servers"]["gamma"]["allocated"] >= 75
 
-    wait_for(enough, 5, "the borrows are over")
+    wait_for(enough, 20, "the borrows are over")
     table = pool.allocated("alpha"), pool.allocated("gamma", "sim")
     text = pool.get("alpha", "/v1/license")["text"]
     term = pool.get("alpha", "/v1/pool")["term"]
 
     pool.kill(*pool.names)
-    begun = time.monotonic()
     pool.start()
     pool.wait_ready()
-    print(f"all three were back after {time.monotonic() - begun:.2f} s")
     for name in pool.names:
         assert (pool.allocated(name), pool.allocated(name, "sim")) == table
         assert pool.get(name, "/v1/license")["text"] == text
@@ -135,18 +138,19 @@ def test_all_servers_are_killed_and_started_again(make_pool):
 
 
 def test_the_last_server_stops_granting_within_its_lease(make_pool):
-    pool = make_pool({"cad": 100})
+    pool = make_pool({"cad": 100}, ttl_s=60.0)
     last = pool.names[2]
     token = pool.checkout(last)["token"]
     pool.stop("beta")
     pool.kill("alpha")
-    begun = time.monotonic()
-    granted_s = 0.0
-    while (answer := pool.checkout(last, "cad")).status == 201:
-        granted_s = time.monotonic() - begun
-        assert granted_s < pool.lease_s
+    expired_s = time.monotonic() + pool.lease_s
+    while True:
+        # Read before the request, so that a slow response cannot fail the test.
+        asked_s = time.monotonic()
+        if (answer := pool.checkout(last, "cad")).status != 201:
+            break
+        assert asked_s < expired_s, "it granted a seat after its lease had expired"
         time.sleep(0.02)
-    print(f"granted until {granted_s:.2f} s after the loss of the majority")
     # It says so, and where else to go.
     assert (answer.status, answer.code) == (503, "no_quorum")
     assert {server["name"] for server in answer["servers"]["list"]} == set(pool.names)
@@ -160,14 +164,14 @@ def test_the_last_server_stops_granting_within_its_lease(make_pool):
     assert pool.get(last, "/v1/pool")["state"] == "no_quorum"
 
     pool.start("beta")
-    pool.wait_ready(last, "beta", within_s=BACK_WITHIN_S)
+    pool.wait_ready(last, "beta")
     assert pool.checkout(last).status == 201
     assert pool.status_of(last, token) == "renewed"
 
 
-@pytest.mark.parametrize("leads", [pytest.param(False, marks=pytest.mark.long), True])
+@pytest.mark.parametrize("leads", [pytest.param(False, marks=pytest.mark.gate), True])
 def test_a_paused_server_is_designated_down_and_comes_back(make_pool, leads):
-    pool = make_pool({"cad": 100}, ttl_s=8.0)
+    pool = make_pool({"cad": 100}, ttl_s=60.0)
     leader = pool.leader()
     paused = leader if leads else pool.followers()[0]
     other = next(name for name in pool.names if name != paused)
@@ -176,21 +180,21 @@ def test_a_paused_server_is_designated_down_and_comes_back(make_pool, leads):
     pool.pause(paused)
     try:
         begun = time.monotonic()
-        wait_for(lambda: pool.state_of(paused, other) == "down", 10, f"{paused} is down")
+        wait_for(lambda: pool.state_of(paused, other) == "down", 20, f"{paused} is down")
         print(f"{paused} was down after {time.monotonic() - begun:.2f} s")
         # Its last renewal, at most a third of a lease before the pause, was waited for.
         assert time.monotonic() - begun >= pool.lease_s / 2
         assert pool.checkout(other).status == 201
         with ThreadPoolExecutor(1) as requester:
             asked = requester.submit(pool.checkout, paused)
-            wait_for(asked.running, 5, "it was asked")
+            wait_for(asked.running, 20, "it was asked")
             time.sleep(0.2)  # the request lies in its socket; nothing can be seen of that
             pool.resume(paused)
             # What it does first, with the state of before, must not be a grant.
-            assert asked.result(10).code == "no_quorum"
+            assert asked.result(20).code == "no_quorum"
     finally:
         pool.resume(paused)
-    wait_for(lambda: pool.ready(paused), BACK_WITHIN_S, f"{paused} is back")
+    wait_for(lambda: pool.ready(paused), 20, f"{paused} is back")
     assert pool.incarnation(paused, other) == before + 1
     assert pool.state_of(paused, other) == "up"
     # It was not reclaimed: it goes on with its record.
@@ -204,15 +208,12 @@ def test_a_paused_server_is_designated_down_and_comes_back(make_pool, leads):
     ids=["stopped, one of three", "killed, the only one"],
 )
 def test_a_server_that_comes_back_grants_at_once_and_knows_its_holders(make_pool, end, servers):
-    pool = make_pool({"cad": 30}, servers=servers, ttl_s=20.0)
+    pool = make_pool({"cad": 30}, servers=servers, ttl_s=60.0)
     name = pool.names[-1]
     tokens = [pool.checkout(name)["token"] for _ in range(5)]
     assert pool.checkin(name, tokens.pop())["released"]
     end(pool, name)
-    begun = time.monotonic()
-    pool.start(name)
-    pool.wait_ready(name, within_s=BACK_WITHIN_S)
-    print(f"{name} was back after {time.monotonic() - begun:.2f} s")
+    restart(pool, name)
     assert pool.checkout(name).status == 201
     assert [pool.status_of(name, token) for token in tokens] == ["renewed"] * 4
     assert pool.feature(name)["servers"][name]["in_use"] == 5

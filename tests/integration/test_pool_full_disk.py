@@ -114,9 +114,9 @@ def test_a_full_disk_stops_one_server_until_there_is_room(small_disks, role):
 
     # The others have all that the victim acknowledged, and go on.
     pool.wait_ready(*others)
-    pool.wait_everywhere(lambda n: installed(pool, n) >= acknowledged, 10, "the last license")
+    pool.wait_everywhere(lambda n: installed(pool, n) >= acknowledged, 20, "the last license")
     sequence += 1
-    wait_for(lambda: install(pool, others[0], sequence), 10, "a license without the victim")
+    wait_for(lambda: install(pool, others[0], sequence), 20, "a license without the victim")
     assert [pool.status_of(n, t) for n, t in zip(others, held, strict=True)] == ["renewed"] * 2
     assert pool.checkout(others[1]).status == 201
 
@@ -130,7 +130,7 @@ def test_a_full_disk_stops_one_server_until_there_is_room(small_disks, role):
     (data(pool, victim) / "ballast").unlink()
     pool.start(victim)
     pool.wait_ready()
-    pool.wait_everywhere(lambda n: installed(pool, n) == sequence, 10, "the newest license")
+    pool.wait_everywhere(lambda n: installed(pool, n) == sequence, 20, "the newest license")
     assert pool.checkout(victim).status == 201
     assert [pool.status_of(n, t) for n, t in zip(others, held, strict=True)] == ["renewed"] * 2
     assert pool.unbalanced() == []

@@ -51,7 +51,7 @@ def test_a_token_that_is_changed_while_the_server_waits_counts(service):
     def counts() -> bool:
         return service.licraft("status", LICRAFT_TOKEN="c3" * 20).returncode == 0
 
-    wait_for(counts, 10, "the new token counts")
+    wait_for(counts, 20, "the new token counts")
 
 
 @pytest.mark.parametrize("name", ["admin.token", "client.token", "alpha.key", "ca.crt"])
@@ -88,7 +88,7 @@ def test_a_vendor_key_that_comes_later_counts(service):
     def installed() -> bool:
         return service.ask("alpha", "PUT", "/v1/license", content=content).status == 200
 
-    wait_for(installed, 10, "the key is read")
+    wait_for(installed, 20, "the key is read")
 
 
 def test_a_server_that_waits_ends_when_it_is_stopped(service):

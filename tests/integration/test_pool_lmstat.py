@@ -234,9 +234,9 @@ def test_servers_that_are_lost(make_pool):
     pool = make_pool({"cad": 10}, ttl_s=60)
     lost, stays = pool.followers()
     hold(pool, lost, "cad", 2, "ann", "ws12")
-    time.sleep(2.5)  # The leader learns of it within a second or two.
+    time.sleep(4)  # The server reports to the leader once a second, which no endpoint shows.
     pool.kill(lost)
-    wait_for(lambda: pool.state_of(lost, pool.leader()) == "down", 10, "the server is down")
+    wait_for(lambda: pool.state_of(lost, pool.leader()) == "down", 20, "the server is down")
     read = check(lmstat(pool, "-a"))
     assert read.servers == {name: "silent" if name == lost else "up" for name in pool.names}
     assert read.features == {"cad": (10, 2)}
@@ -244,7 +244,7 @@ def test_servers_that_are_lost(make_pool):
 
     pool.kill(stays)
     where = ("-c", places(pool))
-    told = wait_for(lambda: _ended(lmutil(pool, "lmstat", "-a", *where)), 10, "no old figures")
+    told = wait_for(lambda: _ended(lmutil(pool, "lmstat", "-a", *where)), 20, "no old figures")
     assert "Error getting status: " in told.stdout
     assert "Users of" not in told.stdout
 

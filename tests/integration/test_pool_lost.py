@@ -51,7 +51,7 @@ def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
         program.checkout("cad", wait=10)  # None is granted before the retired seat has left.
         run(pool, tmp_path, "offline", "take", "cad", "-n", "2", *at, *map(str, admin))
         usage = folder / "data/beta/usage"
-        wait_for(lambda: any('"offline"' in f.read_text() for f in usage.glob("*")), 10, "a log")
+        wait_for(lambda: any('"offline"' in f.read_text() for f in usage.glob("*")), 20, "a log")
         (folder / "pool.secret").unlink()  # Older releases did not make it.
         done = run(pool, tmp_path, "pool", "save", str(file), "--dir", str(folder), *at)
         assert "pool.secret is missing" in done.stderr
@@ -78,7 +78,7 @@ def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
     whats = [record["what"] for record in pool.get("alpha", "/v1/audit")["records"]]
     assert any("add allocations" in what for what in whats[:-3])
     run(pool, tmp_path, "offline", "return", "cad", *at, *map(str, admin))
-    wait_for(lambda: pool.feature("alpha")["commuters"] == 0, 5, "the offline seats are back")
+    wait_for(lambda: pool.feature("alpha")["commuters"] == 0, 20, "the offline seats are back")
 
     for url in pool.urls.values():  # Each server knows who took seats offline in the lost pool.
         assert b'"kind":"offline"' in read_log(url, pool.admin).split(b"restore pool")[0]

@@ -78,14 +78,14 @@ def test_a_pool_grows_restarts_and_loses_its_leader(make_pool):
     not_deployed = config.read_text()
     join(pool, "delta", at="alpha")
     config.write_text(not_deployed)
-    wait_for(lambda: all_up(pool), 10, "four servers are up")
+    wait_for(lambda: all_up(pool), 20, "four servers are up")
     seats_add_up(pool)
     assert pool.checkout("delta").status == 201  # It has borrowed.
 
     pool.kill(*pool.names)
     pool.start()
     pool.wait_ready()
-    wait_for(lambda: all_up(pool), 10, "all know four servers after the restart")
+    wait_for(lambda: all_up(pool), 20, "all know four servers after the restart")
     seats_add_up(pool)
     assert "differs from the pool's own: delta is not in it" in logged(pool, "alpha")
     assert "delta is not in it" not in logged(pool, "beta")
@@ -94,7 +94,7 @@ def test_a_pool_grows_restarts_and_loses_its_leader(make_pool):
     leader = pool.leader()
     others = [name for name in pool.names if name != leader]
     remove(pool, leader, at=others[0])
-    wait_for(lambda: all_up(pool), 10, "three servers are left")
+    wait_for(lambda: all_up(pool), 20, "three servers are left")
     seats_add_up(pool)
     assert sum(pool.allocated(others[0]).values()) + pool.feature(others[0])["free"] == SEATS
     assert leader not in pool.allocated(others[0])
@@ -103,19 +103,19 @@ def test_a_pool_grows_restarts_and_loses_its_leader(make_pool):
     assert pool.checkout(leader).status == 503
     pool.kill(leader)
     pool.start(leader)
-    wait_for(lambda: not pool.running(leader), 15, "it ends, since it is not let in")
+    wait_for(lambda: not pool.running(leader), 20, "it ends, since it is not let in")
     assert pool.checkout(leader).status == 0
     assert leader not in members(pool, others[0])
 
     pool.kill(*pool.names)
     pool.start(*pool.names)
     pool.wait_ready(*pool.names)
-    wait_for(lambda: all_up(pool), 10, "all know three servers after the restart")
+    wait_for(lambda: all_up(pool), 20, "all know three servers after the restart")
     assert pool.checkout(others[0], count=5, wait=5).status == 201
     seats_add_up(pool)
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_an_administrators_distribution_stays_when_servers_come_and_go(make_pool):
     """Codes without criteria of their own are split over whichever servers there are."""
     pool = make_pool({"cad": 9})
@@ -155,7 +155,7 @@ def test_an_administrators_distribution_stays_when_servers_come_and_go(make_pool
     ] * len(pool.names)
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_one_that_was_away_while_the_pool_changed_finds_it_again(make_pool):
     pool = make_pool({"cad": SEATS})
     pool.kill("beta")
@@ -167,12 +167,12 @@ def test_one_that_was_away_while_the_pool_changed_finds_it_again(make_pool):
     # Beta knows alpha, which is gone, and gamma; not delta, which leads.
     pool.start("beta")
     pool.wait_ready("beta")
-    wait_for(lambda: all_up(pool), 10, "three servers are up")
+    wait_for(lambda: all_up(pool), 20, "three servers are up")
     assert pool.checkout("beta", count=5, wait=5).status == 201
     seats_add_up(pool)
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_servers_come_and_go_under_load(make_pool):
     pool = make_pool({"cad": SEATS}, servers=4)
     stop = threading.Event()
@@ -193,11 +193,11 @@ def test_servers_come_and_go_under_load(make_pool):
         worker.start()
     try:
         join(pool, "epsilon", at="alpha")
-        wait_for(lambda: all_up(pool), 15, "five servers are up")
+        wait_for(lambda: all_up(pool), 20, "five servers are up")
         wait_for(lambda: pool.leader() == "alpha", 20, "the first in priority leads")
         for name in ("delta", "alpha"):
             remove(pool, name, at="epsilon")
-            wait_for(lambda: all_up(pool), 15, "those that are left are up")
+            wait_for(lambda: all_up(pool), 20, "those that are left are up")
     finally:
         stop.set()
         for worker in workers:
@@ -207,11 +207,11 @@ def test_servers_come_and_go_under_load(make_pool):
     seats_add_up(pool)
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_a_server_that_never_starts_harms_nobody(make_pool):
     pool = make_pool({"cad": SEATS})
     add(pool, "delta", at="beta")
-    wait_for(lambda: members(pool, "gamma").get("delta") == "joining", 5, "delta is joining")
+    wait_for(lambda: members(pool, "gamma").get("delta") == "joining", 20, "delta is joining")
     pool.kill(pool.followers()[0])
     left = [name for name in pool.names if pool.running(name)]
     # Two of three still are a majority: with delta it would be two of four.
@@ -243,7 +243,7 @@ def test_what_is_refused_says_why(make_pool):
     leader = pool.leader()
     one, other = pool.followers()
     pool.kill(one)
-    wait_for(lambda: members(pool, leader)[one] == "down", 10, "it is seen to be down")
+    wait_for(lambda: members(pool, leader)[one] == "down", 20, "it is seen to be down")
     answer = pool.ask(leader, "DELETE", f"/v1/servers/{other}")
     assert (answer.status, answer.code) == (503, "no_quorum")
     assert "no majority of the servers that would count" in answer["detail"]
@@ -251,17 +251,17 @@ def test_what_is_refused_says_why(make_pool):
     # The one that is down may go.
     remove(pool, one, at=leader)
     remove(pool, other, at=leader)
-    wait_for(lambda: pool.leader() == leader, 10, "the last server leads")
+    wait_for(lambda: pool.leader() == leader, 20, "the last server leads")
     last = pool.ask(leader, "DELETE", f"/v1/servers/{leader}")
     assert (last.status, last.code) == (409, "invalid_request")
     assert pool.checkout(leader, count=SEATS, wait=10).status == 201
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_a_single_server_becomes_a_pool(make_pool):
     pool = make_pool({"cad": SEATS}, servers=1)
     join(pool, "beta", at="alpha")
-    wait_for(lambda: all_up(pool), 10, "two servers are up")
+    wait_for(lambda: all_up(pool), 20, "two servers are up")
     assert pool.checkout("beta", count=10, wait=10).status == 201
     remove(pool, "alpha", at="beta")
     assert pool.leader() == "beta"

@@ -55,7 +55,7 @@ def agree(pool: ServerPool) -> bool:
 def test_the_figures_add_up_to_those_of_the_api_also_after_a_leader_was_killed(make_pool):
     pool = make_pool({"cad": 30})
     tokens = [pool.checkout(server, count=4)["token"] for server in pool.names]
-    wait_for(lambda: agree(pool), 5, "the figures agree")
+    wait_for(lambda: agree(pool), 20, "the figures agree")
     assert sums(pool)["licraft_seats_in_use"] == 12
     leader = pool.leader()
     pool.kill(leader)
@@ -71,8 +71,8 @@ def test_the_figures_add_up_to_those_of_the_api_also_after_a_leader_was_killed(m
                     pool.heartbeat(left[0], token, confirm={result["id"]: result["down_index"]})
         return sums(pool)["licraft_seats_in_use"] == 12
 
-    wait_for(moved, 10, "all seats are in use at the servers that are left")
-    wait_for(lambda: agree(pool), 5, "the figures agree again")
+    wait_for(moved, 20, "all seats are in use at the servers that are left")
+    wait_for(lambda: agree(pool), 20, "the figures agree again")
 
 
 def test_metrics_are_for_those_with_a_token(calm):

@@ -82,7 +82,7 @@ def test_a_seat_is_taken_along_used_without_servers_and_given_back_at_another_on
     pool.start()
     pool.wait_ready()
     assert licraft("offline", "return", "cad", at=third) == "given back\n"
-    wait_for(lambda: away(pool, second) == 0, 5, "it is back")
+    wait_for(lambda: away(pool, second) == 0, 20, "it is back")
 
 
 def test_a_machine_that_goes_gives_everything_back(pool, licraft):
@@ -115,9 +115,9 @@ def test_it_renews_itself_while_a_server_is_near(pool):
         taken = client.take_offline("cad", days=8 / DAY_S)
         with client.checkout("cad") as seat:
             assert seat.id == taken.id
-            wait_for(lambda: seat.until > taken.until, 12, "it is renewed")
+            wait_for(lambda: seat.until > taken.until, 20, "it is renewed")
             renewed = seat.until
-            wait_for(lambda: seat.until > renewed, 12, "again")
+            wait_for(lambda: seat.until > renewed, 20, "again")
             assert (seat.valid, seat.offline) == (True, True)
 
 
@@ -157,7 +157,7 @@ def test_at_its_end_a_program_goes_on_with_a_seat_of_the_pool(pool):
         client.take_offline("cad", days=6 / DAY_S)
         pool.kill(*pool.names)
         with client.checkout("cad", grace=60) as seat:
-            wait_for(lambda: not seat.valid, 15, "its time is over")
+            wait_for(lambda: not seat.valid, 20, "its time is over")
             pool.start()
             wait_for(lambda: seat.valid, 40, "new seats")
             assert (seat.offline, seat.until) == (False, None)
@@ -174,7 +174,7 @@ def test_a_lost_machine_is_written_off_and_its_program_told_if_it_is_not_lost(po
         licraft("offline", "write-off", taken.id)
         assert "written off" in licraft("offline", "list", "--all-machines")
         assert "may be used beyond the license" in licraft("status")
-        assert lost.wait(10)
+        assert lost.wait(20)
         assert seat.lost_reason == "removed"
 
 
@@ -280,7 +280,7 @@ def test_a_program_that_knows_its_vendor_takes_only_seats_that_are_proved(
     with client_of(pool, vendor_key=key) as client:
         with pytest.raises(NotProved, match="has no proof"):
             client.take_offline("cam")
-        wait_for(lambda: away(pool) == 0, 5, "it was given back")
+        wait_for(lambda: away(pool) == 0, 20, "it was given back")
         client.take_offline("cad")
         client.return_offline("cad")
         files = saved_seats.SavedSeats()

@@ -10,6 +10,7 @@ import httpx
 import pytest
 from client_fakes import FakePool, Reply
 from support.processes import ServerPool, wait_for
+from test_pool_events import events
 
 from licraft.client import Client, NotProved, SeatState
 from licraft.licensing.codes import make_code, read_code
@@ -40,7 +41,7 @@ def install(pool: ServerPool, *codes: str, sequence: int, at: str):
     answer = pool.ask(at, "PUT", "/v1/license", content=text.encode())
     assert answer.status == 200, answer
     pool.wait_everywhere(
-        lambda name: pool.get(name, "/v1/license").body["sequence"] == sequence, 10, "installed"
+        lambda name: pool.get(name, "/v1/license").body["sequence"] == sequence, 20, "installed"
     )
 
 
@@ -65,7 +66,7 @@ def test_a_seat_is_proved_renewed_and_follows_its_server_s_loss(pool):
         seat = client.checkout("cad", count=2)
         assert seat.server == first
         pool.kill(first)  # its seat is another server's now, by heartbeats that are proved too
-        wait_for(lambda: seat.server != first and seat.state is SeatState.HELD, 15, "it moved")
+        wait_for(lambda: seat.server != first and seat.state is SeatState.HELD, 20, "it moved")
 
 
 def test_a_program_reads_what_its_vendor_has_written_into_the_license(make_pool):
@@ -95,17 +96,21 @@ def test_what_was_waited_for_longer_than_a_heartbeat_is_renewed_with_a_proof(poo
         began_s = time.monotonic()
         with ThreadPoolExecutor() as waiting:
             granted = waiting.submit(client.checkout, "cad", 1, 20.0)
-            wait_for(lambda: time.monotonic() > began_s + TTL_S / 3 + 0.5, 10, "a heartbeat's time")
+            wait_for(lambda: time.monotonic() > began_s + TTL_S / 3 + 0.5, 20, "a heartbeat's time")
             assert full.checkin()
-            assert granted.result(10).valid
+            assert granted.result(20).valid
 
 
 def test_codes_that_are_not_bound_prove_nothing_and_the_seat_is_given_back(pool):
     name = pool.leader()
-    with Client([pool.urls[name]], pool.client, vendor_key=vendor_key(pool)) as client:
+    with (
+        events(pool, name, kind="returned,expired", feature="cam") as ended,
+        Client([pool.urls[name]], pool.client, vendor_key=vendor_key(pool)) as client,
+    ):
         with pytest.raises(NotProved, match="licraft license request"):
             client.checkout("cam")
-        wait_for(lambda: pool.feature(name, "cam")["in_use"] == 0, 5, "given back")
+        assert next(ended)["kind"] == "returned"
+        assert pool.feature(name, "cam")["in_use"] == 0
     with Client([pool.urls[name]], pool.client) as client:
         assert client.checkout("cam").valid  # who does not ask gets it as ever
 
@@ -149,9 +154,9 @@ def test_a_vendor_replaces_its_key_while_programs_with_each_key_run(pool):
     def is_installed() -> bool:
         return pool.ask("beta", "PUT", "/v1/license", content=text).status == 200
 
-    wait_for(is_installed, 15, "beta has read the new key")
+    wait_for(is_installed, 20, "beta has read the new key")
     for name in pool.names:
-        wait_for(lambda name=name: pool.feature(name)["status"] == "valid", 15, "it knows the key")
+        wait_for(lambda name=name: pool.feature(name)["status"] == "valid", 20, "it knows the key")
         for which, key in keys.items():
             with (
                 Client([pool.urls[name]], pool.client, vendor_key=key) as client,
@@ -172,8 +177,8 @@ def test_renewals_that_prove_nothing_do_not_keep_a_seat(pool):
         with Client(urls, pool.client, vendor_key=vendor_key(pool)) as client:
             seat = client.checkout("cad")
             pool.kill(*pool.names)
-            wait_for(lambda: bool(member.calls(BEAT)), 10, "the other server is asked")
-            wait_for(lambda: seat.lost, 10, "the seat is lost")
+            wait_for(lambda: bool(member.calls(BEAT)), 20, "the other server is asked")
+            wait_for(lambda: seat.lost, 20, "the seat is lost")
     finally:
         fake.close()
 

@@ -63,5 +63,5 @@ def test_a_server_that_joins_is_ready_for_systemd_when_it_serves(
         while not heard or "READY=1" not in heard[-1]:
             heard.append(systemd.recv(4096).decode())
     assert heard[-1] == "READY=1\nSTATUS=serving"
-    wait_for(lambda: pool.state_of("delta", by="alpha") == "up", 10, "alpha sees it")
+    wait_for(lambda: pool.state_of("delta", by="alpha") == "up", 20, "alpha sees it")
     pool.wait_ready("delta")

@@ -65,8 +65,8 @@ def test_status_and_log_warn_until_the_mode_is_right(calm):
     assert not told()
     token.chmod(0o644)
     try:
-        wait_for(told, 10, "the warning")
+        wait_for(told, 20, "the warning")
         assert f"{warning} (`tokens.client`): chmod o-rwx {token}" in calm.logs()
     finally:
         token.chmod(0o600)
-    wait_for(lambda: not told(), 10, "no warning")
+    wait_for(lambda: not told(), 20, "no warning")

@@ -198,10 +198,10 @@ def test_slurm_is_told_as_soon_as_seats_change(make_pool, slurm):
             for name, held in (("alpha", 3), ("beta", 7)):
                 assert pool.checkout(name, "cad", held - slurm.seats()["cad"][1]).status == 201
                 wait_for(
-                    lambda held=held: slurm.seats()["cad"][1] == held, 10, f"{held} are in use"
+                    lambda held=held: slurm.seats()["cad"][1] == held, 20, f"{held} are in use"
                 )
         finally:
             follower.send_signal(signal.SIGINT)
-        assert follower.wait(10) == 130
+        assert follower.wait(20) == 130
         assert follower.stderr is not None
         assert follower.stderr.read().strip() == "licraft: interrupted"

@@ -16,7 +16,7 @@ def restart(pool: ServerPool, name: str, *, new: bool):
     pool.start(name, changed="support.next_release" if new else "")
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_a_pool_is_upgraded_server_by_server(make_pool):
     pool = make_pool({"cad": 30})
     held = pool.checkout("alpha", "cad")["token"]
@@ -32,7 +32,7 @@ def test_a_pool_is_upgraded_server_by_server(make_pool):
         assert not any(noted(pool, server) for server in pool.names)
     restart(pool, "alpha", new=True)
     pool.wait_ready()
-    wait_for(lambda: all(noted(pool, name) for name in pool.names), 10, f"all write version {NEXT}")
+    wait_for(lambda: all(noted(pool, name) for name in pool.names), 20, f"all write version {NEXT}")
     assert pool.status_of("alpha", held) == "renewed"
 
     # A server that is taken back to the old release says why it cannot serve, and ends.

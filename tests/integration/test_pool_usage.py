@@ -32,7 +32,7 @@ def test_what_programs_did_is_in_the_report_of_every_server(make_pool):
     pool.checkin("alpha", seats[0]["token"])
     assert pool.checkout("alpha", count=6).status == 409
     for name in pool.names:
-        wait_for(lambda name=name: cad(pool, at=name)["denied"], 15, "the denial is told")
+        wait_for(lambda name=name: cad(pool, at=name)["denied"], 20, "the denial is told")
         use = cad(pool, at=name)
         assert (use["requests"], use["peak"], use["seats"], use["idle"]) == (3, 3, 6, 3)
         assert use["denied"] == {"no_seats": 1}
@@ -58,7 +58,7 @@ def test_the_use_of_a_lost_server_is_in_the_logs_of_the_others(make_pool, tmp_pa
     pool = make_pool({"cad": 6})
     pool.checkout("gamma", count=2)  # Nobody renews it.
     pool.checkin("gamma", pool.checkout("gamma").body["token"])
-    wait_for(lambda: cad(pool, at="alpha")["requests"] == 2, 10, "alpha knows")
+    wait_for(lambda: cad(pool, at="alpha")["requests"] == 2, 20, "alpha knows")
     pool.kill("gamma")
     shutil.rmtree(pool.directory / "data" / "gamma" / "usage")
     wait_for(lambda: "gamma is down" in log_of(pool, "alpha"), 20, "gamma is down")
@@ -88,7 +88,7 @@ def test_after_a_restart_the_last_denials_are_still_listed(make_pool):
     pool = make_pool({"cad": 1}, servers=1)
     assert pool.checkout("alpha", count=1).status == 201
     assert pool.checkout("alpha", count=1).status == 409
-    wait_for(lambda: pool.get("alpha", "/v1/denials")["events"], 15, "the denial is told")
+    wait_for(lambda: pool.get("alpha", "/v1/denials")["events"], 20, "the denial is told")
     pool.stop("alpha")
     pool.start("alpha")
     pool.wait_ready()

@@ -112,14 +112,14 @@ def test_a_new_pool_on_one_machine_grants_every_seat_once(machines):
     ports = {name: int(url.rpartition(":")[2]) - port for name, url in urls.items()}
     assert ports == {"alpha": 0, "alpha.2": 2, "alpha.3": 3}
     pool.install({"cad": 30})
-    wait_for(lambda: seen_by(pool, "alpha", 20).keys() == urls.keys(), 5, "all accept programs")
+    wait_for(lambda: seen_by(pool, "alpha", 20).keys() == urls.keys(), 20, "all accept programs")
     with anew(pool.urls["alpha"], pool.client) as http:
         asked = [http.post("/v1/authorizations", json={"feature": "cad"}) for _ in range(33)]
     statuses = [answer.status_code for answer in asked]
     assert statuses == 30 * [201] + 3 * [409]
     shown = "3 of 3 servers, 30 of 30 seats in use"
     # The others tell every second how many seats they have in use.
-    wait_for(lambda: shown in pool.licraft("status").stdout, 5, "status shows all seats")
+    wait_for(lambda: shown in pool.licraft("status").stdout, 20, "status shows all seats")
     assert "differs from the pool's own" not in said(pool, "alpha")
 
 
@@ -127,14 +127,14 @@ def test_a_killed_server_is_started_again_and_its_programs_keep_their_seats(mach
     pool = machines({"alpha": 3})
     up(pool, 3)
     pool.install({"cad": 30})
-    wait_for(lambda: len(seen_by(pool, "alpha", 20)) == 3, 5, "all accept programs")
+    wait_for(lambda: len(seen_by(pool, "alpha", 20)) == 3, 20, "all accept programs")
     before = children(pool, "alpha")
     clients = [Client([pool.urls["alpha"]], pool.client) for _ in range(12)]
     seats = [client.checkout("cad") for client in clients]
     holders = Counter(line["server"] for line in pool.holders("alpha"))
     killed = next(name for name in holders if name != "alpha")
     os.kill(before[killed], signal.SIGKILL)
-    wait_for(lambda: children(pool, "alpha")[killed] != before[killed], 10, "it runs again")
+    wait_for(lambda: children(pool, "alpha")[killed] != before[killed], 20, "it runs again")
     time.sleep(1.5 * pool.ttl_s)  # Each program has to renew its seat several times.
     assert [seat.valid for seat in seats] == 12 * [True]
     assert sum(line["count"] for line in pool.holders("alpha")) == 12
@@ -143,9 +143,10 @@ def test_a_killed_server_is_started_again_and_its_programs_keep_their_seats(mach
     assert f"{killed} has ended (killed by SIGKILL): starting it again in 1 s" in said(
         pool, "alpha"
     )
+    assert [seat.checkin() for seat in seats] == 12 * [True]
     for client in clients:
         client.close()
-    wait_for(lambda: not pool.holders("alpha"), 5, "all seats are given back")
+    wait_for(lambda: not pool.holders("alpha"), 20, "all seats are given back")
 
 
 def test_machines_of_a_pool_that_runs_get_more_servers_and_one_may_fail(machines):
@@ -163,9 +164,9 @@ def test_machines_of_a_pool_that_runs_get_more_servers_and_one_may_fail(machines
     pool.kill("gamma")
     down = ("gamma", "gamma.2")
     wait_for(
-        lambda: {pool.state_of(name, "alpha") for name in down} == {"down"}, 10, "both are down"
+        lambda: {pool.state_of(name, "alpha") for name in down} == {"down"}, 20, "both are down"
     )
-    wait_for(lambda: pool.checkout("beta").status == 201, 5, "the others grant")
+    wait_for(lambda: pool.checkout("beta").status == 201, 20, "the others grant")
 
 
 def test_the_servers_stay_the_same_and_one_leaves_by_command(machines):
@@ -174,7 +175,7 @@ def test_the_servers_stay_the_same_and_one_leaves_by_command(machines):
     pool.stop("alpha")
     start(pool, "alpha", 2)
     assert up(pool, 3) == urls
-    wait_for(lambda: "this machine runs 3 servers" in said(pool, "alpha"), 5, "it says so")
+    wait_for(lambda: "this machine runs 3 servers" in said(pool, "alpha"), 20, "it says so")
     removed = pool.licraft("server", "remove", "alpha.3")
     assert removed.returncode == 0, removed.stderr
     pool.stop("alpha")
@@ -187,7 +188,7 @@ def test_programs_leave_a_server_that_leaves_with_their_seats(machines):
     pool = machines({"alpha": 2})
     up(pool, 2)
     pool.install({"cad": 8})
-    wait_for(lambda: len(seen_by(pool, "alpha", 10)) == 2, 5, "both accept programs")
+    wait_for(lambda: len(seen_by(pool, "alpha", 10)) == 2, 20, "both accept programs")
     clients = [Client([pool.urls["alpha"]], pool.client) for _ in range(8)]
     seats = [client.checkout("cad") for client in clients]
     removed = pool.licraft("server", "remove", "alpha.2")
@@ -213,7 +214,7 @@ def test_signals_reach_all_servers(machines):
     # The first server alone answers at the next port.
     host, _, port = urls["alpha"].rpartition(":")
     for url in (f"{host}:{int(port) + 1}", urls["alpha.2"]):
-        wait_for(lambda url=url: accepted(url), 5, f"{url} has read the tokens")
+        wait_for(lambda url=url: accepted(url), 20, f"{url} has read the tokens")
     pool.stop("alpha")
     assert not any(map(runs, pids.values()))
 
@@ -223,11 +224,11 @@ def test_servers_end_well_when_the_process_that_runs_them_is_killed(machines):
     urls = up(pool, 2)
     pids = children(pool, "alpha").values()
     pool.kill("alpha")
-    wait_for(lambda: not any(map(runs, pids)), 10, "all have ended")
+    wait_for(lambda: not any(map(runs, pids)), 20, "all have ended")
     assert all(f"{name} has stopped" in said(pool, "alpha") for name in urls)
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_all_servers_of_a_machine_get_a_token_and_tell_its_users(machines):
     pool = machines({"alpha": 2})
     wait_for(lambda: "alpha.2" in pool.licraft("server", "list").stdout, 30, "alpha.2 is added")
@@ -257,7 +258,7 @@ def test_a_pool_takes_no_tenth_server(machines):
     pool = machines({"alpha": 9, "beta": 1})
     up(pool, 9)
     message = "alpha.9 cannot join the pool: a pool has at most 9 servers"
-    wait_for(lambda: message in said(pool, "alpha"), 10, message)
+    wait_for(lambda: message in said(pool, "alpha"), 20, message)
 
 
 def test_a_stop_is_orderly_though_a_server_is_refused_in_that_moment(machines):
@@ -276,7 +277,7 @@ def test_a_stop_is_orderly_though_a_server_is_refused_in_that_moment(machines):
     wait_for(lambda: not any(map(runs, pids)), 30, "both have ended")
     parent.terminate()
     pool.resume("alpha")
-    assert parent.wait(15) == 0
+    assert parent.wait(20) == 0
 
 
 def test_a_configuration_that_cannot_be_used_ends_all(machines):

@@ -259,10 +259,10 @@ def test_slurm_counts_each_booked_seat_once(calm, monkeypatch):
             return resources(client.features(), client.pool())[0]["cad"].in_use
 
         client.book("4711", {"cad": 3})
-        wait_for(lambda: in_use() == 3, 10, "three are in use")
+        wait_for(lambda: in_use() == 3, 20, "three are in use")
         monkeypatch.setenv("LICRAFT_BOOKING", "4711")
         with client.checkout("cad", 2):
-            wait_for(lambda: client.feature("cad").in_use == 2, 10, "its server tells")
+            wait_for(lambda: client.feature("cad").in_use == 2, 20, "its server tells")
             assert in_use() == 3
         client.end_booking("4711")
-        wait_for(lambda: in_use() == 0, 10, "none is in use")
+        wait_for(lambda: in_use() == 0, 20, "none is in use")

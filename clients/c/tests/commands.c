@@ -26,7 +26,7 @@ static void lost(licraft_seat *seat, const licraft_error *why, void *does) {
     if (!strcmp(does, "close")) licraft_close(client);
     if (!strcmp(does, "exit")) exit(3);
     if (!strcmp(does, "block")) sleep(1), puts("lost: goes on");
-    if (!strcmp(does, "hang")) sleep(30);
+    if (!strcmp(does, "hang")) sleep(3600);
 }
 
 static void close_again(void) {
@@ -59,7 +59,7 @@ static void look_in_child(licraft_seat *seat) {
 static void *wait_for_a_seat(void *unused) {
     licraft_error error;
     (void)unused;
-    licraft_checkout(client, "cad", 1, 60, NULL, &error);
+    licraft_checkout(client, "cad", 1, 3600, NULL, &error);
     printf("waited %d %s\n", error.code, error.text);
     return NULL;
 }

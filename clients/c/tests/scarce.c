@@ -41,11 +41,11 @@ void *__wrap_realloc(void *from, size_t size) {
     return fails() ? NULL : __real_realloc(from, size);
 }
 
-/* libcurl finds this one in place of the system's. Two dead name servers take as long. */
+/* libcurl finds this one in place of the system's. A dead name server outlasts the test. */
 int getaddrinfo(const char *host, const char *service, const struct addrinfo *hints,
                 struct addrinfo **into) {
     int (*look_up)(const char *, const char *, const struct addrinfo *, struct addrinfo **);
-    if (!late) sleep(10);
+    if (!late) sleep(3600);
     if (!late) return EAI_AGAIN;
     if (late-- > 1) return EAI_NONAME;
     late = 1;
