@@ -42,7 +42,9 @@ const c = {
 
 // koffi unloads the library at the end: its threads have to end before that.
 const clients = new Set();
-process.on('exit', () => clients.forEach((client) => c.close(client)));
+process.on('exit', () => {
+  for (const client of clients) c.close(client);
+});
 
 async function finish(client, seat) {
   c.release(seat);

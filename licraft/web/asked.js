@@ -16,7 +16,9 @@ const SOON_MS = 400;
 const readers = new Set();
 
 /** Have every part of the page read anew, as after a change. */
-export const askAgain = () => readers.forEach((read) => read());
+export const askAgain = () => {
+  for (const read of readers) read();
+};
 
 /**
  * The last answer to a GET, as `found`, and its time `at`. Without `found` it is missing; with a

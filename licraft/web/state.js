@@ -185,7 +185,11 @@ async function keep(read, rest, { due = mayLook, old = signal(0) } = {}) {
 export function until(true_) {
   return new Promise((done) => {
     const stop = effect(() => {
-      if (true_()) queueMicrotask(() => (stop(), done()));
+      if (!true_()) return;
+      queueMicrotask(() => {
+        stop();
+        done();
+      });
     });
   });
 }
