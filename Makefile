@@ -3,58 +3,72 @@
 
 PYTHON ?= $(shell command -v python3.11 || command -v python3)
 BIN := .venv/bin
-INSTALL = $(BIN)/python -m pip install --quiet --disable-pip-version-check
+PIP = $(BIN)/python -m pip install --quiet --disable-pip-version-check
+# Tests and checks use pinned versions, so that a new release of a library cannot change them.
+PINS := .ci/constraints.txt
+INSTALL = $(PIP) --constraint $(PINS)
 ARGS ?=
-QUICK ?= --quick
-# They are for one command, and not for what that runs: tests run `make demo`.
-unexport ARGS QUICK
+# It is for one command, and not for what that runs: tests run `make demo`.
+unexport ARGS
 MAKEOVERRIDES =
 # The tests start many processes, each of which would have to compile licraft.
 unexport PYTHONDONTWRITEBYTECODE
 # Three run tests that take real time, which leave the processor to the others: they compute.
 WORKERS ?= -n 5
 
-.PHONY: demo test test-all test-compiled test-long test-tools check docs bench simulate simulate-engine model chaos wheels clean
+.PHONY: demo test test-gate test-compiled soak coverage check docs constraints bench
+.PHONY: simulate simulate-engine model chaos wheels clean
 
 demo: .venv/run.stamp
 	@exec $(BIN)/licraft demo $(ARGS)
 
-# The quick tests, and the slow ones of the parts that you have changed; test-all has all slow ones.
-# LONG_S=300 adds what can be begun of the long tests in 300 seconds.
-# ONCE=FILE leaves out what passed before with the same FILE, here or in `make test-compiled`.
-options = $(WORKERS) $(if $(LONG_S),--long=$(LONG_S)) $(if $(ONCE),--once=$(abspath $(ONCE)))
+# The tiers of tests; CONTRIBUTING.rst explains them. The hash seed fixes the order of sets.
+PYTEST = PYTHONHASHSEED=0 $(abspath $(BIN))/python -m pytest $(WORKERS)
 
 test: .venv/dev.stamp
-	@$(BIN)/python -m pytest $(options) $(QUICK) $(ARGS)
+	@$(PYTEST) -m "not (gate or mutant or soak)" $(ARGS)
 
-test-all: QUICK =
-test-all: test
+# What .ci/run adds to `make test`, including the property tests with more examples.
+test-gate: .venv/dev.stamp
+	@HYPOTHESIS_PROFILE=ci $(PYTEST) -m "(gate or mutant or hypothesis) and not soak" $(ARGS)
 
-# The same with the modules compiled that setup.py names, as in a wheel: what takes no real time.
+# The tests in virtual time, against the compiled modules of a wheel (see setup.py).
 COMPILED_TESTS ?= tests/scenario tests/property tests/unit/api tests/unit/core tests/unit/server
-test-compiled: WORKERS = -n 3
+test-compiled: WORKERS = -n 2
 test-compiled: build/compiled.stamp
-	@cd build/compiled && $(CURDIR)/$(BIN)/python -m pytest $(options) $(COMPILED_TESTS) $(ARGS)
+	@cd build/compiled && $(PYTEST) -m "not (plain or mutant or soak)" $(COMPILED_TESTS) $(ARGS)
+
+# Everything that is too slow or too random for .ci/run; ARGS="chaos seeds" runs some parts.
+soak: .venv/dev.stamp
+	@.ci/soak $(ARGS)
+
+# Branch coverage of the tests of .ci/run, without the mutants.
+coverage: .venv/dev.stamp
+	@rm -rf build/coverage
+	@status=0; PYTHONHASHSEED=0 $(BIN)/coverage run -m pytest $(WORKERS) --timeout=600 \
+	  -m "not (mutant or soak)" $(ARGS) || status=$$?; \
+	  $(BIN)/coverage combine -q && $(BIN)/coverage html -q && $(BIN)/coverage report && exit $$status
 
 build/compiled.stamp: .venv/dev.stamp setup.py $(shell find licraft tests config -type f -not -name '*.pyc')
 	@rm -rf build/compiled && mkdir -p build/compiled
 	@tar c --exclude=__pycache__ $(filter-out build,$(wildcard *)) | tar x -C build/compiled
 	@cd build/compiled && LICRAFT_COMPILE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
+	@cd build/compiled && $(CURDIR)/$(BIN)/python -c \
+	  'from licraft.core import record; assert record.__file__.endswith(".so"), "not compiled"'
 	@touch $@
-
-# The long tests alone: sweeps of seeds, planted faults, pools in real time.
-test-long: .venv/dev.stamp
-	@$(BIN)/python -m pytest $(WORKERS) -m long $(ARGS)
-
-# The tests that `make test` runs only after their files have changed. Commit tests/passed.json.
-test-tools: .venv/dev.stamp
-	@HYPOTHESIS_PROFILE=ci $(BIN)/python -m pytest $(WORKERS) --tools $(ARGS)
 
 check: .venv/dev.stamp docs
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/mypy licraft benchmarks
-	$(BIN)/python -m pytest -q $(if $(ONCE),--once=$(abspath $(ONCE))) tests/architecture
+	npx --yes @biomejs/biome@2.6.11 lint --error-on-warnings
+	$(BIN)/python -m pytest -q tests/architecture
+
+# Pin the newest versions that setup.cfg allows.
+constraints: .venv/dev.stamp
+	@$(PIP) uv
+	@$(BIN)/uv pip compile --quiet --upgrade --universal --python-version 3.11 --no-annotate \
+	  --extra dev --extra docs --custom-compile-command "make constraints" -o $(PINS) setup.cfg
 
 # The pages of docs/ as HTML, in build/docs: every warning is an error.
 docs: .venv/docs.stamp
@@ -75,7 +89,7 @@ bench: build/installed.stamp
 build/installed.stamp: .venv/dev.stamp setup.py $(shell find licraft -name '*.py')
 	@echo "building licraft as its packages have it: two minutes" >&2
 	@rm -rf build/installed build/lib*
-	@$(INSTALL) --no-deps --target build/installed .
+	@$(PIP) --no-deps --target build/installed .
 	@touch $@
 
 # Whole pools under seeded faults, by default for ten minutes on all processors; for one seed:
@@ -112,17 +126,15 @@ wheels:
 	@echo "pip install --no-index --find-links $(WHEELS) licraft"
 
 # The C client for five systems, in a package for each language: docs/languages.rst.
-.PHONY: packages conformance conformance-tools
+.PHONY: packages conformance
 
 packages: .venv/packages.stamp
 	@$(BIN)/python packaging/languages $(ARGS)
 
 # Each package in a new project, and programs in all languages that this machine has against one pool.
+# `.ci/install soak` installs the tools of all languages.
 conformance: .venv/dev.stamp .venv/packages.stamp
-	@$(BIN)/python -m pytest -s -m long tests/conformance $(ARGS)
-
-conformance-tools: .venv/packages.stamp
-	@tests/conformance/install
+	@$(BIN)/python -m pytest -s -m soak tests/conformance $(ARGS)
 
 clean:
 	rm -rf .venv build dist *.egg-info .mypy_cache .ruff_cache .pytest_cache .hypothesis
@@ -135,22 +147,22 @@ clean:
 	@$(PYTHON) -m venv .venv || { rm -rf .venv; \
 	  echo "licraft needs Python's venv module (Debian: apt-get install python3-venv)" >&2; exit 2; }
 
-.venv/run.stamp: setup.cfg pyproject.toml | .venv/bin/python
+.venv/run.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
 	@echo "installing licraft into .venv" >&2
 	@$(INSTALL) -e .
 	@touch $@
 
-.venv/docs.stamp: setup.cfg pyproject.toml | .venv/bin/python
+.venv/docs.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
 	@echo "installing licraft and Sphinx into .venv" >&2
 	@$(INSTALL) -e '.[docs]'
 	@touch $@
 
-.venv/dev.stamp: setup.cfg pyproject.toml | .venv/bin/python
+.venv/dev.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
 	@echo "installing licraft and its development tools into .venv" >&2
 	@$(INSTALL) -e '.[dev]'
 	@touch $@ .venv/run.stamp
 
-.venv/packages.stamp: setup.cfg pyproject.toml | .venv/bin/python
+.venv/packages.stamp: setup.cfg pyproject.toml $(PINS) | .venv/bin/python
 	@echo "installing licraft and Zig's compiler into .venv" >&2
 	@$(INSTALL) -e '.[packages]'
 	@touch $@

@@ -4,7 +4,6 @@ import ast
 import configparser
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -62,13 +61,14 @@ def test_nothing_names_a_machine_of_ours():
     assert found == []
 
 
-def test_the_scripts_can_be_run():
-    script = ROOT / ".ci/run"
+@pytest.mark.parametrize("name", ["install", "run", "soak"])
+def test_the_scripts_can_be_run(name):
+    script = ROOT / ".ci" / name
     assert os.access(script, os.X_OK)
     assert subprocess.run(["bash", "-n", str(script)], check=False).returncode == 0
 
 
-@pytest.mark.parametrize("target", ["demo", "test", "check", "bench", "clean"])
+@pytest.mark.parametrize("target", ["demo", "test", "soak", "coverage", "check", "bench", "clean"])
 def test_make_knows_its_targets(target):
     dry = subprocess.run(
         ["make", "--dry-run", "-C", str(ROOT), target], capture_output=True, text=True, check=False
@@ -84,18 +84,6 @@ def test_the_arguments_of_make_test_are_not_those_of_what_it_runs(tmp_path):
     command = ["make", "-s", "-C", ROOT, "test", f"BIN={tmp_path}", "ARGS=-k x"]
     command += ["--old-file=.venv/dev.stamp"]
     assert subprocess.check_output(command, text=True).splitlines()[-1] == "<>"
-
-
-def test_what_has_passed_is_left_out_once(tmp_path):
-    (tmp_path / "test_two.py").write_text("def test_good(): pass\ndef test_bad(): assert 0\n")
-    shutil.copy(ROOT / "tests/conftest.py", tmp_path)
-    command = [sys.executable, "-m", "pytest", "-q", "--once", tmp_path / "once", tmp_path]
-    command += ["-c", ROOT / "setup.cfg", f"--rootdir={tmp_path}"]
-    environ = {**os.environ, "PYTHONPATH": str(ROOT / "tests")}
-    environ.pop("PYTEST_XDIST_WORKER", None)
-    said = [subprocess.run(command, env=environ, capture_output=True, text=True) for _ in "12"]
-    ends = [each.stdout.splitlines()[-1].partition(" in ")[0] for each in said]
-    assert ends == ["1 failed, 1 passed", "1 failed, 1 deselected"]
 
 
 def test_the_client_loads_nothing_of_the_server():

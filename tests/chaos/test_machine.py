@@ -14,6 +14,7 @@ from licraft.replication.journal import DurableJournal
 FOUND = library()
 
 
+@pytest.mark.gate
 @pytest.mark.skipif(FOUND is None, reason="libfaketime not found: apt-get install faketime")
 @pytest.mark.parametrize("by_s", [-86_400, 30 * 86_400])
 def test_a_wall_clock_moves_and_the_clocks_of_leases_do_not(tmp_path, by_s):

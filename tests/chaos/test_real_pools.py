@@ -11,7 +11,7 @@ SEED = 739_976
 SCENARIOS = ("kill/leader/full", "kill-brief/follower/full", "stop-30/leader/full")
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("what", [["--minutes", "1.5"], [f"--scenario={s}" for s in SCENARIOS]])
 def test_every_promise_is_kept(what, tmp_path):

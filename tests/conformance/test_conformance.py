@@ -30,12 +30,11 @@ AT_HAND = [name for name in LANGUAGES if not lacking(name)]
 PACKAGES = sorted({language.folder for language in LANGUAGES.values()})
 QUICK = scenarios.proved, scenarios.refused_queued_and_revoked
 SLOW = scenarios.asleep, scenarios.granting_server_killed
-long = pytest.mark.long
 
 
 def need(name):
     if lacking(name):
-        pytest.skip(f"{name} is not tried without {lacking(name)}: make conformance-tools")
+        pytest.skip(f"{name} is not tried without {lacking(name)}: .ci/install soak")
 
 
 def play(make_pool, programs, environ, *plays):
@@ -45,6 +44,7 @@ def play(make_pool, programs, environ, *plays):
             print(f"\n{scenario.__name__}: {', '.join(programs)}", end="")
 
 
+@pytest.mark.gate
 @pytest.mark.timeout(600)
 def test_cpp_from_source_and_python_hold_seats_alike(make_pool, tmp_path):
     if not all(map(shutil.which, ("c++", "curl-config"))):
@@ -88,7 +88,7 @@ def place_fixture(tmp_path_factory):
         shutil.rmtree(place / "wine", ignore_errors=True)
 
 
-@long
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", PACKAGES)
 def test_a_readme_leads_from_the_package_to_a_proved_seat(name, place, licraft_pool):
@@ -102,7 +102,7 @@ def test_a_readme_leads_from_the_package_to_a_proved_seat(name, place, licraft_p
         readme.try_out(*where, key_line(scenarios.key_of(stranger())))
 
 
-@long
+@pytest.mark.soak
 @pytest.mark.timeout(900)
 def test_the_libraries_need_no_new_glibc_and_have_no_foreign_names(place):
     need("cpp")
@@ -121,7 +121,7 @@ def test_the_libraries_need_no_new_glibc_and_have_no_foreign_names(place):
     assert [name for name in linked if not name.startswith("licraft_")] == []
 
 
-@long
+@pytest.mark.soak
 @pytest.mark.timeout(1800)
 def test_all_languages_hold_seats_alike(place, make_pool):
     folder, environ = place
@@ -131,6 +131,4 @@ def test_all_languages_hold_seats_alike(place, make_pool):
         programs[name] = LANGUAGES[name].run, folder / name
     play(make_pool, programs, environ, *QUICK, *SLOW)
     if untried := [f"{name} ({lacking(name)})" for name in LANGUAGES if name not in AT_HAND]:
-        pytest.skip(
-            f"{', '.join(programs)} passed; make conformance-tools for {', '.join(untried)}"
-        )
+        pytest.skip(f"{', '.join(programs)} passed; .ci/install soak for {', '.join(untried)}")

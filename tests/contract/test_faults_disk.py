@@ -205,6 +205,7 @@ def fill(guarded: bool, directory: str):
         print(f"{acknowledged} acknowledged: {fault}")
 
 
+@pytest.mark.gate
 @GUARDED
 def test_l9_a_full_disk(tmp_path, guarded):
     """On a file system of 256 KB, which a user namespace may mount."""

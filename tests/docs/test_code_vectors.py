@@ -65,6 +65,7 @@ def test_licraft_makes_accepts_and_refuses_as_the_vectors_say(key):
             read_code(vector["code"], [key.public])
 
 
+@pytest.mark.gate
 @pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
 @pytest.mark.parametrize("passphrase", [None, "correct horse"])
 def test_the_signer_in_node_makes_the_same_codes(key, tmp_path, passphrase):

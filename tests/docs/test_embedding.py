@@ -16,6 +16,8 @@ from licraft.client import Client, NotProved
 from licraft.licensing.keys import generate, public_text
 from licraft.pytest_fixtures import LicensePool
 
+pytestmark = pytest.mark.gate
+
 PAGE = Path(__file__).resolve().parents[2] / "docs/embedding.rst"
 PROGRAMS = {step.name: step.text for step in steps(PAGE.read_text("utf-8")) if type(step) is File}
 
@@ -90,6 +92,7 @@ def test_a_program_without_a_client_has_its_vendors_pool_alone() -> None:
     assert in_use() == 0
 
 
+@pytest.mark.soak
 def test_a_window_shows_that_its_seat_comes_and_goes(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("PySide6")
     monkeypatch.setenv("QT_QPA_PLATFORM", "offscreen")

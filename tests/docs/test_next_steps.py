@@ -11,6 +11,8 @@ from docs.page import Command
 from docs.reader import Reader
 from licraft.cli.main import cli
 
+pytestmark = pytest.mark.gate
+
 _COMMAND = re.compile(r"^ {5}(.*)$", re.MULTILINE)
 
 

@@ -14,7 +14,7 @@ PAGE = Path(__file__).resolve().parents[2] / "docs/other-languages.rst"
 TTL_S = 6.0
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_a_wait_longer_than_the_ttl_ends_with_a_seat(licraft_pool):
     (loop,) = (step.text for step in steps(PAGE.read_text("utf-8")) if type(step) is File)
     command = [sys.executable, "-c", loop, *licraft_pool.urls]

@@ -81,7 +81,11 @@ def open_to_all(folder: Path) -> list[str]:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+@pytest.mark.parametrize(
+    "page",
+    [pytest.param(page, marks=[] if page == README else [pytest.mark.gate]) for page in PAGES],
+    ids=lambda page: page.name,
+)
 def test_a_page_works_word_for_word(page: Path, tried: dict[Path, Future[None]]) -> None:
     tried[page].result()
 
@@ -89,7 +93,7 @@ def test_a_page_works_word_for_word(page: Path, tried: dict[Path, Future[None]])
 PAGE_TEST = test_a_page_works_word_for_word
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.timeout(900)
 def test_the_readme_works_in_a_clean_clone(tmp_path: Path) -> None:
     """Its commands install licraft and all that it needs."""

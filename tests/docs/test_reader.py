@@ -13,6 +13,8 @@ from docs.page import Command, CtrlC, File, PageFault, Program, steps
 from docs.reader import Reader, Untrue, fits
 from docs.started import marked
 
+pytestmark = pytest.mark.gate
+
 CONSOLE = ".. code-block:: console\n\n"
 PAGE = """\
 A page

@@ -15,6 +15,8 @@ from pathlib import Path
 import pytest
 from support.processes import ServerPool
 
+pytestmark = pytest.mark.gate
+
 pytest_plugins = ["support.pool_fixtures"]
 
 HERE = Path(__file__).parent
@@ -159,7 +161,6 @@ def test_a_program_holds_a_seat(make_pool, language, tmp_path):
     assert pool.feature("alpha")["in_use"] == 0
 
 
-@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_program_keeps_its_seat_when_its_server_is_killed(make_pool, tmp_path):
     need("Java")

@@ -110,7 +110,7 @@ def wine_fixture(tmp_path_factory) -> Iterator[tuple[list[str], dict[str, str]]]
 
 @pytest.fixture(
     name="kind",
-    params=["memory", *(pytest.param(k, marks=pytest.mark.long) for k in ("threads", "windows"))],
+    params=["memory", "threads", pytest.param("windows", marks=pytest.mark.soak)],
 )
 def kind_fixture(request) -> str:
     """How the program is built: with one of the sanitizers, or for Windows."""

@@ -19,6 +19,8 @@ from licraft.api.calls import CALLS
 from licraft.api.openapi import EXAMPLES, describe
 from licraft.api.openapi30 import openapi_30
 
+pytestmark = pytest.mark.gate
+
 
 def test_is_valid_openapi():
     validator = pytest.importorskip("openapi_spec_validator")

@@ -9,6 +9,7 @@ from benchmarks.clients import drive
 from benchmarks.comparison import WAYS
 
 pytestmark = [
+    pytest.mark.gate,
     pytest.mark.real_time,
     pytest.mark.skipif(shutil.which("go") is None, reason="needs Go"),
 ]
@@ -17,7 +18,7 @@ pytestmark = [
 def _ways():
     installed = {"licraft", *peers.versions()}
     for way in WAYS:
-        marks = [] if way is WAYS[0] else [pytest.mark.long]
+        marks = [] if way.system == "licraft" else [pytest.mark.soak]
         if way.system not in installed:
             marks.append(pytest.mark.skip(reason=f"needs {way.system}"))
         yield pytest.param(way, marks=marks, id=way.name)

@@ -44,7 +44,7 @@ from licraft.configuration.authority import issue, make_authority
 from licraft.licensing.keys import generate, public_text
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(120)
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(120)]
 
 NO_SEATS, UNKNOWN, NOT_PROVED, INVALID, UNAVAILABLE = 1, 2, 5, 6, 7
 
@@ -407,6 +407,7 @@ def test_other_languages_call_it(pool, library, name):
         pool.members[0].plan(GRANT, problem(409, "no_seats"))
 
 
+@pytest.mark.soak
 def test_it_compiles_for_windows(commands, tmp_path):
     compiler = shutil.which("x86_64-w64-mingw32-gcc")
     if compiler is None:
@@ -419,7 +420,6 @@ def test_it_compiles_for_windows(commands, tmp_path):
     assert subprocess.run(command, **SAID).stderr == ""
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
 def test_no_seat_is_lost_or_too_many_while_servers_are_killed(make_pool, tmp_path, sanitizers):
     """Threads share fewer seats than they are, while one server after the other is killed."""
@@ -446,7 +446,6 @@ def test_no_seat_is_lost_or_too_many_while_servers_are_killed(make_pool, tmp_pat
     eventually(lambda: pool.feature(pool.leader())["in_use"] == 0)
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("sanitizers", [MEMORY, THREADS], ids=["memory", "threads"])
 def test_no_seat_is_too_many_while_requests_end_at_any_moment(make_pool, tmp_path, sanitizers):
     """Twelve threads share five seats, and their program sleeps for longer than seats last."""

@@ -16,7 +16,7 @@ from client_answers import BEAT, CHECKIN, GRANT
 from client_answers import pool_fixture as pool_fixture
 from client_fakes import Body, FakePool, Hang, Reply, eventually
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(60)]
 
 INVALID, UNAVAILABLE = 6, 7
 ENDED = "the seat of {} is lost: an administrator has ended it"

@@ -35,7 +35,7 @@ from client_fakes import FakePool, Hang, Lose, Reply, eventually
 
 from licraft.configuration.authority import issue, make_authority
 
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(240)]
 
 SEVERAL = "/v1/checkouts"
 
@@ -332,9 +332,8 @@ def test_events_that_nobody_fetches_do_not_pile_up(pool, claims):
     assert events == [GRANTED, *[WARNING, RESUMED] * 3, WARNING]
 
 
+@pytest.mark.parametrize("kind", ["memory", "threads"])  # On Windows the program starts no threads.
 def test_threads_that_wait_are_woken(pool, claims, kind):
-    if kind == "windows":
-        pytest.skip("the test's program starts no threads there")
     pool.members[0].always[GRANT] = Hang()
     program = claims(pool.urls)
     program.do("wait"), program.do("wake")

@@ -18,13 +18,13 @@ from licraft.licensing.keys import generate, public_text
 from licraft.offline.saved_seats import SavedSeats
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(240)
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(240)]
 
 DAY_S = 86_400
 LAST_DAY = datetime.now(UTC).date() + timedelta(days=400)
 
 
-@pytest.fixture(name="kind", params=["memory", pytest.param("threads", marks=pytest.mark.long)])
+@pytest.fixture(name="kind", params=["memory", "threads"])
 def kind_fixture(request):
     return request.param
 
@@ -210,7 +210,6 @@ def test_the_time_is_put_down_and_the_end_is_told(python, claims, tmp_path):
     assert SavedSeats().look(id).saved.left_s < 0.1
 
 
-@pytest.mark.long
 def test_a_renewal_by_another_program_reaches_a_seat_in_use(python, claims):
     id = python.take_offline("cad", days=2).id
     change(id, later_s=2 * DAY_S - 20)

@@ -19,6 +19,8 @@ from jobs import ENDS_WITHIN_S, EXEC, ROOT, alive, below, ended, job, said, stat
 
 from licraft.cli.common.attendant import PASSED, SENT_S
 
+pytestmark = pytest.mark.gate
+
 # Tells of every signal that it gets, and ends by SIGTERM.
 LISTENER = """
 import signal, sys

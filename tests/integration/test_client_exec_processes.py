@@ -26,6 +26,8 @@ from jobs import (
     stat_of,
 )
 
+pytestmark = pytest.mark.gate
+
 
 def test_who_saves_within_the_grace_is_not_killed(pool):
     pool.ttl = 2.0

@@ -3,6 +3,10 @@
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.gate
+
 PROGRAM = """
 from typing_extensions import assert_type
 from licraft.client import Client

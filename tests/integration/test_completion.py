@@ -17,6 +17,8 @@ from client_fakes import Reply
 
 from licraft.cli.common.completion import PATIENCE_S
 
+pytestmark = pytest.mark.gate
+
 pytest_plugins = ["support.pool_fixtures"]
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/commands.rst").read_text("utf-8")

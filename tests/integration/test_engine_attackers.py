@@ -24,7 +24,7 @@ from licraft.replication.peer_connection import PeerConnection
 from licraft.replication.peer_transport import PeerTransport
 from licraft.replication.pysyncobj_engine import EngineConfig
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.gate, pytest.mark.real_time]
 
 ENOUGH_COMMITS = 30
 

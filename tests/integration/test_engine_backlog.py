@@ -7,7 +7,7 @@ from test_engine import Pool
 
 from licraft.replication import guards, peer_connection, pysyncobj_engine
 
-pytestmark = pytest.mark.real_time
+pytestmark = [pytest.mark.gate, pytest.mark.real_time]
 
 
 async def test_a_long_log_reaches_a_follower_in_parts(tmp_path, monkeypatch):

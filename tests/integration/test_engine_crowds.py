@@ -22,6 +22,8 @@ from licraft.replication.listener import MAX_HANDSHAKES
 from licraft.replication.messages import ASK, PING, RAFT
 from licraft.replication.peer_transport import MAX_STRANGERS, PeerCredentials
 
+pytestmark = pytest.mark.gate
+
 CROWD = 1000
 MAX_SHOUT_MB = 150
 MAX_PROPOSED_MB = 64

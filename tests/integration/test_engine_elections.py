@@ -17,6 +17,8 @@ from support.relays import Network
 
 from licraft.configuration.pool_files import NAMES
 
+pytestmark = pytest.mark.gate
+
 LONG_S = 10.0
 """An outage of many election timeouts, of several leases, and longer than a ttl."""
 
@@ -140,7 +142,6 @@ def test_a_leader_that_is_cut_off_steps_down_and_the_others_elect_one(pool, dire
     pool.wait_alike()
 
 
-@pytest.mark.gate
 def test_a_stopped_leader_that_is_continued_applies_nothing_of_its_own(pool):
     before = pool.wait_agreed()
     leader, followers = pool.leader(), pool.followers()
@@ -176,7 +177,6 @@ def test_a_stopped_leader_that_is_continued_applies_nothing_of_its_own(pool):
     assert pool.feature(leader)["entitled"] == 55
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("how", ["killed", "stopped", "paused"])
 def test_a_follower_that_comes_back_does_not_unseat_the_leader(calm_pool, how):
     pool = calm_pool
@@ -200,7 +200,6 @@ def test_a_follower_that_comes_back_does_not_unseat_the_leader(calm_pool, how):
     pool.wait_alike()
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("down_s", [0.2, 0.8])
 def test_links_that_flap_do_not_raise_the_term(calm_pool, down_s):
     pool = calm_pool

@@ -23,7 +23,7 @@ from licraft.configuration.authority import (
 from licraft.errors import NotAuthorized, PoolUnavailable
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(180)
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(180)]
 
 
 def run(pool, *words, status=0):
@@ -166,7 +166,6 @@ def test_a_pool_whose_certificates_have_expired_comes_back(old_pool, tmp_path):
         assert program.pool().pool == "acme"
 
 
-@pytest.mark.gate
 def test_a_lost_authority_is_replaced_while_programs_work(old_pool, tmp_path):
     pool = started(old_pool(400))
     old = {name: text(pool, name) for name in ("ca.crt", "gamma.crt", "gamma.key")}
@@ -203,7 +202,6 @@ def test_a_reload_keeps_the_certificate_if_the_new_one_would_be_refused(make_poo
     assert trouble(pool) == []
 
 
-@pytest.mark.gate
 def test_a_server_that_is_added_speaks_https_and_gets_the_next_token(old_pool):
     pool = started(old_pool(400, servers=1))
     api, peer = free_ports(2)
@@ -300,7 +298,6 @@ def change(pool, name, old, new):
     (pool.directory / f"{name}.yaml").write_text(text(pool, f"{name}.yaml").replace(old, new))
 
 
-@pytest.mark.gate
 def test_servers_are_restarted_one_by_one_and_the_leader_last(make_pool):
     pool = make_pool({"cad": 30}, ttl_s=20.0)
     assert run(pool, "deploy").count("reloaded") == 3

@@ -1,6 +1,6 @@
 """The packages, built and started: wheels without a network, containers, the Debian package.
 
-The long tests need root, Debian's packages podman, runc, debootstrap, debhelper and python3-venv,
+The soak tests need root, Debian's packages podman, runc, debootstrap, debhelper and python3-venv,
 podman-compose 1.1 or newer, and packages from Debian and PyPI. Each base image is made once.
 """
 
@@ -112,6 +112,7 @@ def test_the_compose_file_names_what_init_writes(tmp_path):
         assert {f"{name}.key", f"{name}.crt", *rest} == set(rest) <= set(files)
 
 
+@pytest.mark.gate
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 def test_the_unit_leaves_little_open():
     judged = run("systemd-analyze", "security", "--offline=true", "config/licraft.service")
@@ -123,12 +124,12 @@ def test_the_unit_leaves_little_open():
 # --- They work ---
 
 
-def long(*programs: str) -> Callable[..., object]:
-    """Mark a long test, which is skipped without root or one of these programs."""
+def soak(*programs: str) -> Callable[..., object]:
+    """Mark a soak test, which is skipped without root or one of these programs."""
     lacking = [name for name in programs if not shutil.which(name)]
     reason = "needs root" if os.geteuid() else f"needs {', '.join(lacking)}"
     skip = pytest.mark.skipif(bool(os.geteuid() or lacking), reason=reason)
-    return lambda test: pytest.mark.long(pytest.mark.timeout(2400)(skip(test)))
+    return lambda test: pytest.mark.soak(pytest.mark.timeout(2400)(skip(test)))
 
 
 @pytest.fixture
@@ -187,7 +188,7 @@ def wheels(tmp_path_factory) -> Path:
     return folder
 
 
-@long()
+@soak()
 def test_a_package_index_takes_the_metadata(wheels):
     (wheel,) = wheels.glob(f"licraft-{__version__}-*.whl")
     with ZipFile(wheel) as files:
@@ -206,7 +207,7 @@ ip link set lo up
 """
 
 
-@long("unshare", "ip")
+@soak("unshare", "ip")
 def test_a_machine_without_a_network_installs_and_runs_a_pool(wheels, tmp_path):
     alone = ("unshare", "--net", "--pid", "--fork", "--kill-child")
     done = run(*alone, "sh", "-euc", OFFLINE, "sh", sys.executable, tmp_path / "venv", wheels)
@@ -225,7 +226,7 @@ sed -n 's/^     //p' steps > pasted
 
 
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11, as Debian 12 has")
-@long("podman", "runc", "debootstrap")
+@soak("podman", "runc", "debootstrap")
 def test_what_init_prints_for_systemd_starts_a_pool(podman, wheels, tmp_path):
     with bare_machine(podman, tmp_path, ["python3-venv"], wheels) as inside:
         assert inside("bash", "-euc", UNITS).endswith("it works\n")
@@ -234,7 +235,7 @@ def test_what_init_prints_for_systemd_starts_a_pool(podman, wheels, tmp_path):
         assert [name for name in inside("ls", "/var/lib").split() if "licraft" in name] == units
 
 
-@long("podman", "runc", "debootstrap", "podman-compose")
+@soak("podman", "runc", "debootstrap", "podman-compose")
 def test_three_containers_are_a_pool_that_keeps_its_data(podman, tmp_path):
     version = re.search(r"podman-compose\w* version (\d+)\.(\d+)", run("podman-compose", "version"))
     if not version or (int(version[1]), int(version[2])) < (1, 1):
@@ -285,7 +286,7 @@ licraft exec cad -- echo it works
 """
 
 
-@long("podman", "runc", "debootstrap", "dpkg-buildpackage", "dh")
+@soak("podman", "runc", "debootstrap", "dpkg-buildpackage", "dh")
 def test_the_debian_package_runs_a_server_and_leaves_its_data(podman, tmp_path):
     source = shutil.copytree(ROOT, tmp_path / "build/licraft", symlinks=True, ignore=MADE)
     run("dpkg-buildpackage", "--no-sign", "--build=binary", cwd=source)

@@ -2,6 +2,7 @@
 
 import json
 import os
+import random
 import re
 import socket
 import subprocess
@@ -14,6 +15,8 @@ from support.processes import ServerPool, free_ports, stranger, wait_for
 
 from licraft.licensing.codes import make_code
 from licraft.licensing.license_file import MAX_CODES
+
+pytestmark = pytest.mark.gate
 
 pytest_plugins = ["support.pool_fixtures"]
 
@@ -290,13 +293,18 @@ def test_a_data_directory_that_cannot_be_used_is_named(stopped, tmp_path):
         assert str(path) in said
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may read everything")
 def test_a_data_directory_that_may_not_be_read_is_named(stopped, tmp_path):
     locked = tmp_path / "locked"
     locked.mkdir(mode=0o000)
-    status, said = start_in_vain(stopped, LICRAFT_DATA_DIR=str(locked))
-    assert status == 2
-    assert str(locked) in said
+    command = [sys.executable, "-m", "licraft", "run", "--config", stopped.directory / "alpha.yaml"]
+    if os.geteuid() == 0:  # Without these capabilities, file permissions apply to root too.
+        dropped = "-dac_override,-dac_read_search,-fowner"
+        command = ["setpriv", f"--bounding-set={dropped}", f"--inh-caps={dropped}", *command]
+    environ = stopped.environ | {"LICRAFT_DATA_DIR": str(locked)}
+    done = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=START_S)
+    assert done.returncode == 2
+    assert "Traceback" not in done.stderr
+    assert str(locked) in done.stderr.splitlines()[-1]
 
 
 @pytest.mark.parametrize("file", ["journal", "snapshot", "record.log", "lock"])
@@ -338,7 +346,7 @@ def test_missing_access_tokens_and_certificates_are_named(stopped, tmp_path):
 
 
 def test_a_damaged_journal_is_named(stopped, tmp_path):
-    (tmp_path / "journal").write_bytes(os.urandom(4096))
+    (tmp_path / "journal").write_bytes(random.Random(1).randbytes(4096))
     status, said = start_in_vain(stopped, LICRAFT_DATA_DIR=str(tmp_path))
     assert status == 2
     assert str(tmp_path / "journal") in said

@@ -68,6 +68,7 @@ def test_an_authority_that_expires_soon_is_trouble(make_pool):
     assert line.startswith("server alpha: the authority in `peer_tls.ca` expires on")
 
 
+@pytest.mark.gate
 def test_an_encrypted_key_is_named_and_nobody_is_asked(make_pool):
     pool = make_pool(servers=1)
     pool.stop("alpha")

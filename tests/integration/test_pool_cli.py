@@ -16,6 +16,8 @@ from support.processes import POOL, ServerPool, free_demo_port, wait_for
 
 from licraft.client import Client
 
+pytestmark = pytest.mark.gate
+
 pytest_plugins = ["support.pool_fixtures"]
 
 LICRAFT = [sys.executable, "-m", "licraft"]

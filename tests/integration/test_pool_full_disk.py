@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 from support.processes import ServerPool, wait_for
 
+pytestmark = pytest.mark.gate
+
 pytest_plugins = ["support.pool_fixtures"]
 
 EXIT_STATUS = 70

@@ -108,6 +108,7 @@ def test_an_address_that_is_not_there_yet_is_waited_for_in_a_terminal_too(servic
     service.stop("alpha")
 
 
+@pytest.mark.gate
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a file system needs root")
 def test_a_disk_that_is_read_only_is_named_and_tried_again(service, tmp_path):
     folder = tmp_path / "disk"

@@ -104,12 +104,14 @@ def promtool(*arguments: str | Path, text: str | None = None, within: Path = RUL
     return done.stdout + done.stderr
 
 
+@pytest.mark.gate
 @needs_promtool
 def test_promtool_finds_nothing_to_mend_in_the_metrics(calm):
     for server in calm.names:
         assert promtool("check", "metrics", text=scrape(calm, server)) == ""
 
 
+@pytest.mark.gate
 @needs_promtool
 def test_the_configuration_for_prometheus_is_valid(tmp_path):
     files = shutil.copytree(RULES, tmp_path / "prometheus")
@@ -117,6 +119,7 @@ def test_the_configuration_for_prometheus_is_valid(tmp_path):
     promtool("check", "config", "prometheus.yml", within=files)
 
 
+@pytest.mark.gate
 @needs_promtool
 def test_prometheus_understands_what_the_board_asks(tmp_path):
     board = json.loads((CONFIG / "grafana" / "licraft.json").read_text())
@@ -129,6 +132,7 @@ def test_prometheus_understands_what_the_board_asks(tmp_path):
     assert f"{len(asked)} rules found" in promtool("check", "rules", "board.yml", within=tmp_path)
 
 
+@pytest.mark.gate
 @needs_promtool
 def test_alerts_come_when_they_should():
     promtool("check", "rules", "licraft-alerts.yml", "flexlm-names.yml")

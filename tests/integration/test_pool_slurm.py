@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from support.processes import ServerPool, wait_for
 
+pytestmark = pytest.mark.gate
+
 pytest_plugins = ["support.pool_fixtures"]
 
 # Answers as sacctmgr 24.11 does, and writes down each order that changes anything. `jobs` are the

@@ -17,6 +17,8 @@ from support.processes import ServerPool, is_free, wait_for
 from licraft.cli.common.server_processes import run_command
 from licraft.client import Client
 
+pytestmark = pytest.mark.gate
+
 HIGHEST = 4
 """How far above a machine's ports those of its further servers may lie, in these tests."""
 
@@ -228,7 +230,6 @@ def test_servers_end_well_when_the_process_that_runs_them_is_killed(machines):
     assert all(f"{name} has stopped" in said(pool, "alpha") for name in urls)
 
 
-@pytest.mark.gate
 def test_all_servers_of_a_machine_get_a_token_and_tell_its_users(machines):
     pool = machines({"alpha": 2})
     wait_for(lambda: "alpha.2" in pool.licraft("server", "list").stdout, 30, "alpha.2 is added")

@@ -17,6 +17,8 @@ from licraft.cli.slurm import resources
 from licraft.cli.slurm_jobs import MOST_S, USUAL_S, asked_for, seconds
 from licraft.client import Client
 
+pytestmark = pytest.mark.gate
+
 pytest_plugins = ["support.pool_fixtures"]
 
 SCRIPTS = Path(__file__).resolve().parents[2] / "config/slurm"

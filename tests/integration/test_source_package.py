@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.gate
+
 ROOT = Path(__file__).resolve().parents[2]
 LEFT_OUT = {".gitignore", "debian/.gitignore"}
 """What only a clone needs."""

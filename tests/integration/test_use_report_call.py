@@ -187,7 +187,7 @@ def test_a_server_that_stops_ends_the_counting(pool, gate):
     assert not Path(f"/proc/{pid}").exists()
 
 
-@pytest.mark.long
+@pytest.mark.gate
 def test_the_csv_of_a_busy_year_is_that_of_the_command(tmp_path):
     seats = {f"feature{number}": 3 for number in range(usage_report.FEATURES)}
     pool = server_with(tmp_path / "pool", usage_report.year(20_000), seats)

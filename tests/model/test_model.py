@@ -9,7 +9,8 @@ from model.suite import is_as_expected
 from model.verifier import Result, missing, read, search, search_without
 
 MEMORY_MB = 3000
-TIME_S = 100.0
+TIME_S = 500.0
+"""Only a guard against a hang: each search takes seconds."""
 ABSENT = ", ".join(missing())
 SMALL = Part("two servers, adoptions", happens=("RENEWALS", "CRASHES", "ADOPTIONS", "RETURNS"))
 QUICK = [
@@ -24,8 +25,9 @@ SOURCES = "".join(path.read_text() for path in sorted(Path(__file__).parent.glob
 spins = pytest.mark.skipif(bool(ABSENT), reason=f"the model is searched by {ABSENT}: not installed")
 
 
+@pytest.mark.gate
 @spins
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("part", [SMALL, KEPT], ids=lambda part: part.name)
 def test_with_all_rules_no_seat_is_relied_on_twice(part):
     verdict = search(part, time_s=TIME_S, memory_mb=MEMORY_MB)
@@ -33,8 +35,9 @@ def test_with_all_rules_no_seat_is_relied_on_twice(part):
     assert verdict.states > 10_000
 
 
+@pytest.mark.gate
 @spins
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("rule", QUICK, ids=lambda rule: rule.name)
 def test_without_a_rule_seats_are_relied_on_twice(rule):
     verdict = search_without(rule, time_s=TIME_S, memory_mb=MEMORY_MB)

@@ -17,7 +17,7 @@ if reason := missing():  # These tests need a browser; the reason says how to ge
 
 from playwright.sync_api import expect
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
 
 WAYS = [
     ("servers", "gamma", "server gamma is down", "#/servers?of=gamma"),
@@ -59,7 +59,6 @@ def test_a_line_of_each_topic_leads_to_its_place(look, pool):
     page.unroute("**/v1/pool")
 
 
-@pytest.mark.long
 def test_filters_are_typed_into_the_search(look):
     page = look()
     field, features = page.get_by_role("searchbox", name=FIELD), page.locator(".feature h2")
@@ -79,7 +78,6 @@ def test_filters_are_typed_into_the_search(look):
     expect(page.locator("td.seats")).to_have_text(["2"])
 
 
-@pytest.mark.long
 def test_notices_are_changed_after_the_page_has_said_how(look, pool):
     page = look("#/settings")
     press(page, "Change the notices")
@@ -114,7 +112,6 @@ def test_a_server_rereads_its_files_and_its_log_shows_that(look, pool):
             assert pool.ask("alpha", method, f"/v1/servers/beta/{part}", token=token).status == 403
 
 
-@pytest.mark.long
 def test_the_page_counts_waiting_seats_as_the_queue_has_them(look, pool):
     cad = pool.feature("alpha") | {"waiting": 4}
     one = {"feature": "cad", "count": 1, "since": f"{datetime.now(UTC):%FT%TZ}", "client": {}}
@@ -130,7 +127,6 @@ def test_the_page_counts_waiting_seats_as_the_queue_has_them(look, pool):
     expect(headline(page)).to_have_text("cad is full. Two more seats are waited for.")
 
 
-@pytest.mark.long
 def test_a_server_restarts_and_shuts_down_and_programs_keep_their_seats(look, pool):
     seat = pool.checkout("gamma", "sim", client={"user": "kept"})
     start = pool.incarnation("gamma", "alpha")
@@ -173,7 +169,6 @@ def install_policy(pool, number, user):
     assert pool.ask("alpha", "PUT", "/v1/policy", {"text": text, "anyway": True}).status == 200
 
 
-@pytest.mark.long
 def test_an_export_is_imported_after_the_page_has_said_what_changes(look, pool, tmp_path):
     install_policy(pool, 1, "eve")
     page, file = look("#/settings"), tmp_path / "export.json"
@@ -198,7 +193,6 @@ def test_an_export_is_imported_after_the_page_has_said_what_changes(look, pool, 
     press(page, "Cancel")
 
 
-@pytest.mark.long
 def test_a_new_pool_goes_on_from_an_export_with_its_offline_seats(look, browser, pool, tmp_path):
     taken = {"feature": "sim", "id": "lap9", "machine": ["id.1"], "client": {"user": "greta"}}
     assert pool.ask("alpha", "POST", "/v1/offline", taken).status == 201
@@ -224,7 +218,6 @@ def test_a_new_pool_goes_on_from_an_export_with_its_offline_seats(look, browser,
         new.close()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "options",
     [{"color_scheme": "dark"}, {"viewport": {"width": 360, "height": 740}}],

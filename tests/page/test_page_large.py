@@ -1,4 +1,7 @@
-"""The page of a large pool: 2,000 features over a slow line, and 10,000 holders."""
+"""The page of a large pool: 2,000 features over a slow line, and 10,000 holders.
+
+`benchmarks/web_ui.py` measures the load time and the frame rate.
+"""
 
 import time
 
@@ -13,37 +16,12 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(600)]
 
 FEATURES = [f"com.example.suite.simulation.nonlinear.solver-{at}" for at in range(2000)]
 FULL = 120
 HOLDERS = 10_000
 BYTES_PER_S = 2_000_000 // 8
-
-FRAMES = 240
-SCROLL = """async (list, frames) => {
-  const begun = await new Promise(requestAnimationFrame);
-  for (let frame = 0; frame < frames; frame++) {
-    list.scrollTop += 120;
-    await new Promise(requestAnimationFrame);
-  }
-  return (1000 * frames) / (document.timeline.currentTime - begun);
-}"""
-"""Scrolls by three rows in each frame, and returns the frames a second."""
-
-EMPTY = "<div style='height: 400px; overflow: auto'><div style='height: 400000px'></div></div>"
-
-
-def stopwatch(page):
-    """Tells the processor seconds of a page's own thread, whatever else the machine does."""
-    tools = page.context.new_cdp_session(page)
-    tools.send("Performance.enable", {"timeDomain": "threadTicks"})
-
-    def read():
-        told = tools.send("Performance.getMetrics")["metrics"]
-        return next(one["value"] for one in told if one["name"] == "TaskDuration")
-
-    return read
 
 
 @pytest.fixture(scope="module")
@@ -64,7 +42,7 @@ def pool(tmp_path_factory):
         servers.close()
 
 
-def test_over_a_slow_line_it_is_right_soon_and_then_draws_little(look):
+def test_a_slow_connection_shows_no_wrong_headline_and_transfers_little(look):
     drawn = []
 
     def slow_down(page):
@@ -75,21 +53,19 @@ def test_over_a_slow_line_it_is_right_soon_and_then_draws_little(look):
         line.on("Network.loadingFinished", lambda told: drawn.append(told["encodedDataLength"]))
 
     page = look(before=slow_down)
-    begun = time.monotonic()
     said = set()
     while "are full" not in (now := headline(page).inner_text()):
         said.add(now)
-        assert time.monotonic() - begun < 60, said
-    right_s, first = page.evaluate("performance.now() / 1000"), sum(drawn)
-    assert said <= {"Reading the features…"}
+        assert said <= {"Reading the features…"}
+    first = sum(drawn)
     assert f"{FULL - 2} others are full" in now
     assert first < 1.5 * BYTES_PER_S
 
     expect(page.locator("svg.curve").first).to_be_visible()
     drawn.clear()
-    page.wait_for_timeout(10_000)  # The time that is measured.
-    print(f"right after {right_s:.1f} s and {first} bytes; at rest {sum(drawn) / 10:.0f} bytes/s")
-    assert sum(drawn) < 10 * 5000
+    begun_s = time.monotonic()
+    page.wait_for_timeout(10_000)
+    assert sum(drawn) / (time.monotonic() - begun_s) < 5000, "bytes per second while idle"
     expect(page.locator(".live")).to_have_text("live")
 
 
@@ -103,10 +79,7 @@ def test_long_names_are_whole_and_all_features_can_be_shown(look):
     expect(page.get_by_role("article")).to_have_count(FULL)
 
 
-def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look, browser):
-    with browser.new_page() as empty:
-        empty.set_content(EMPTY)
-        most = empty.locator("div").first.evaluate(SCROLL, FRAMES)
+def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look):
     page = look()
     page.get_by_role("searchbox", name=FIELD).fill("node")
     found = page.get_by_role("region", name="What was found")
@@ -116,11 +89,8 @@ def test_ten_thousand_holders_are_counted_and_only_those_in_view_are_drawn(look,
     press(page, "User")
     table = page.get_by_role("region", name="Who was found")
     table.scroll_into_view_if_needed()
-    worked_s = stopwatch(page)
-    frames = table.evaluate(SCROLL, FRAMES)
-    frame_ms = 1000 * worked_s() / FRAMES
-    print(f"{frame_ms:.1f} ms of work for a frame; {frames:.1f} frames a second; empty: {most:.1f}")
-    assert frame_ms < 1000 / 60
+    table.evaluate("list => list.scrollTop = 40 * 720")
+    expect(table).to_contain_text(f"user{FULL + 722:05}")
     assert table.get_by_role("row").count() < 36
     assert table.evaluate("list => list.scrollHeight") == pytest.approx(40 * HOLDERS, abs=50)
     table.evaluate("list => list.scrollTop = list.scrollHeight")

@@ -16,7 +16,7 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
 
 PHONE = {"width": 360, "height": 740}
 
@@ -75,7 +75,6 @@ def test_somebody_whom_a_rule_shuts_out_is_not_taken_for_a_namesake(look, pool):
     expect(page.locator(".marked")).to_contain_text(["deny: sim", "for: an", "say: ask"])
 
 
-@pytest.mark.long
 def test_the_ninth_in_the_queue_is_told_the_place_and_can_be_reached(look, pool):
     queue = [
         {"place": at, "id": f"c{at}", "feature": "cad", "count": 1, "server": "beta"}
@@ -103,9 +102,7 @@ def stamp(seconds=0):
     return f"{datetime.now(UTC) + timedelta(seconds=seconds):%FT%TZ}"
 
 
-@pytest.mark.parametrize(
-    "part", [slice(1, 3), pytest.param(slice(None), marks=pytest.mark.long)], ids=["two", "all"]
-)
+@pytest.mark.parametrize("part", [slice(1, 3), slice(None)], ids=["two", "all"])
 def test_somebody_who_waits_gets_a_guess_from_what_the_pool_knows(look, part):
     one = {"feature": "cad", "count": 1, "server": "beta", "since": stamp(-3600)}
     waiting = [one | {"place": at, "id": f"c{at}", "client": {"user": f"w{at}"}} for at in (1, 2)]
@@ -148,7 +145,6 @@ def test_somebody_who_waits_gets_a_guess_from_what_the_pool_knows(look, part):
     )
 
 
-@pytest.mark.long
 def test_clearing_the_search_opens_the_feature_again(look):
     page = look("", viewport={"width": 1280, "height": 720})
     held = page.get_by_role("region", name="Who has seats of cad")
@@ -207,7 +203,6 @@ def test_lists_are_filtered_and_sorted_by_the_address(look):
     expect(page.get_by_text("No program is silent.")).to_be_visible()
 
 
-@pytest.mark.long
 def test_the_clicked_row_stays_under_the_pointer(look):
     page = look("", viewport={"width": 1280, "height": 400})
     expect(page.get_by_role("region", name="Who has seats of cad")).to_be_visible()
@@ -274,7 +269,6 @@ def test_a_policy_is_tried_before_it_counts_and_undone(look, pool):
     assert pool.get("alpha", "/v1/policy")["text"].split("\n")[1:] == before["text"].split("\n")[1:]
 
 
-@pytest.mark.long
 def test_a_line_of_trouble_leads_to_its_place(look, pool):
     add_code(pool, feature="constructor", count=2, expires=datetime.now(UTC).date() + timedelta(9))
     page = look()
@@ -290,7 +284,6 @@ def test_a_line_of_trouble_leads_to_its_place(look, pool):
     expect(row(page, "constructor").locator(".notes")).not_to_contain_text("ends ")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("feature", "seats", "gap"), [("a", 2, 0), ("b", 1, 0), ("c", 2, 1)])
 def test_a_license_ends_in_45_days_unless_all_its_seats_are_renewed(
     look, pool, feature, seats, gap
@@ -308,7 +301,6 @@ def test_a_license_ends_in_45_days_unless_all_its_seats_are_renewed(
     expect(row(page, feature).locator(".codes")).to_contain_text(re.compile(r"seats? from \d"))
 
 
-@pytest.mark.long
 def test_a_row_names_the_hour_of_its_end_in_the_west_and_its_name_can_be_copied(look, pool):
     add_code(pool, feature="westward", count=2, expires=datetime.now(UTC).date() + timedelta(9))
     page = look("#/?show=ends", timezone_id="America/Phoenix")
@@ -324,7 +316,6 @@ def test_a_row_names_the_hour_of_its_end_in_the_west_and_its_name_can_be_copied(
     expect(name).to_have_attribute("aria-expanded", "false")
 
 
-@pytest.mark.long
 def test_the_log_says_each_change_in_words(look, pool):
     seat = pool.checkout("alpha", "sim", client={"user": "ivan", "host": "ws9"})
     taken = {"feature": "sim", "id": "lap3", "machine": ["id.3"]}
@@ -353,7 +344,6 @@ def test_the_log_says_each_change_in_words(look, pool):
     )
 
 
-@pytest.mark.long
 def test_an_administrator_gets_a_token_and_the_log_has_the_name(look, pool):
     page = look("#/settings")
     press(page, "Add an administrator")
@@ -391,7 +381,6 @@ def test_guests_see_as_much_as_the_settings_allow(look, pool):
     settle(pool, public=False, public_names=False, contact="")
 
 
-@pytest.mark.long
 def test_a_denial_by_a_rule_is_in_plain_words_with_one_contact(look, pool):
     install_policy(pool, "- deny: sim\n  for: dora\n  say: ask the design office\n")
     settle(pool, contact="Erika, 4711")
@@ -413,7 +402,6 @@ def test_a_denial_by_a_rule_is_in_plain_words_with_one_contact(look, pool):
     settle(pool, contact="")
 
 
-@pytest.mark.long
 def test_somebody_who_waits_is_told_the_place(look, pool):
     with ThreadPoolExecutor() as waiting:
         for at, user in enumerate(("nora", "otto"), 1):
@@ -425,7 +413,6 @@ def test_somebody_who_waits_is_told_the_place(look, pool):
         expect(answer).to_contain_text("otto is 2nd in the queue for cad")
 
 
-@pytest.mark.long
 def test_notices_are_seen_and_tested(look, pool):
     told, tell = pool.directory / "told", pool.directory / "tell"
     tell.write_text(f"#!/bin/sh\ncat >> '{told}'\n")
@@ -441,7 +428,6 @@ def test_notices_are_seen_and_tested(look, pool):
     assert "test" in told.read_text().lower()
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "options", [{"color_scheme": "dark"}, {"viewport": PHONE}], ids=["dark", "phone"]
 )

@@ -18,7 +18,8 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-pytestmark = pytest.mark.timeout(300)  # Reports are counted last on a busy machine.
+# Reports are counted last on a busy machine.
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
 
 AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
 ADVICE = "Buy 5 more cad. 13 mesh are idle."
@@ -146,7 +147,6 @@ def test_yesterday_has_who_was_denied_and_why_also_as_csv(look):
     assert (saved[0]["feature"], saved[-1]["user"]) == ("sim", f"'{FORMULA}")
 
 
-@pytest.mark.long
 def test_it_says_when_figures_are_being_counted_cover_less_or_are_missing(look, pool):
     gate = pool.directory / "data" / "alpha" / "gate"
     gate.touch()
@@ -169,7 +169,6 @@ def test_it_says_when_figures_are_being_counted_cover_less_or_are_missing(look, 
     page.get_by_text("or a day before").wait_for()
 
 
-@pytest.mark.long
 def test_it_asks_for_a_better_token_and_goes_on_after_a_gap_in_the_network(look, pool):
     page = look(token=pool.client)
     says(page, "These figures are for administrators.")
@@ -182,7 +181,6 @@ def test_it_asks_for_a_better_token_and_goes_on_after_a_gap_in_the_network(look,
     says(page, ADVICE)
 
 
-@pytest.mark.long
 def test_a_week_and_18_months_are_sorted_and_saved_as_json(look):
     page = look("#/use?span=7d")
     week = page.get_by_role("img", name="cad, by day")
@@ -206,7 +204,6 @@ def test_a_week_and_18_months_are_sorted_and_saved_as_json(look):
 # These tests start their own servers and may wait past midnight, so they come last.
 
 
-@pytest.mark.long
 def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, tmp_path):
     wait_if_near_midnight()
     many = {f"com.example.suite.simulation.nonlinear.solver-{n}": 1500 for n in range(1997)}
@@ -238,7 +235,6 @@ def test_2000_features_with_long_names_and_gaps_in_the_log_are_one_sheet(look, t
         pool.close()
 
 
-@pytest.mark.long
 def test_next_year_names_the_licenses_that_end_until_then(look, tmp_path):
     pool = server_with(tmp_path / "pool", year(200))
     try:

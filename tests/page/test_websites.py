@@ -20,6 +20,8 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
+pytestmark = pytest.mark.gate
+
 ASK = """async ([url, mode]) => {
   const body = JSON.stringify({feature: "cad", count: 3});
   const answer = await fetch(url, {method: "POST", mode, body}).catch(() => null);

@@ -8,6 +8,8 @@ from support.scenario_calls import refused
 from licraft.testing import InProcessPool
 from licraft.wire import CheckoutRequest
 
+pytestmark = pytest.mark.gate
+
 DAY_S = 86_400.0
 BELIEVED_AFTER_S = 1200.0
 START_S = BELIEVED_AFTER_S / 4

@@ -9,6 +9,8 @@ from licraft.licensing.codes import make_code
 from licraft.testing import InProcessPool
 from licraft.wire import CheckoutRequest, ClockAnswer, CodeRequest, Installed
 
+pytestmark = pytest.mark.gate
+
 BELIEVED_AFTER_S = 30.0
 TODAY = date(2026, 11, 21)
 """It is noon when a pool begins."""

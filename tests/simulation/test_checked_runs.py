@@ -20,6 +20,8 @@ from simulation.holders import Holders
 from simulation.mutations import MOVES
 from simulation.run import plan, run_plan
 
+pytestmark = pytest.mark.gate
+
 SEATS = 4
 
 _grow = FeatureSeats.grow

@@ -6,10 +6,8 @@ A failure names the command that tells its story. A seed that broke something be
 import os
 import subprocess
 import sys
-import time
 from collections import Counter
 from dataclasses import replace
-from datetime import date
 from pathlib import Path
 
 import pytest
@@ -21,7 +19,6 @@ from simulation.suite import failure, run
 
 SHORT_S = 120.0
 SWEEP = range(50)
-FRESH_S = 60.0
 
 FOUND = (
     (801308, ""),
@@ -63,7 +60,7 @@ def test_nothing_is_broken(scenario):
     assert outcome.tally["granted"]
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.timeout(600)
 def test_all_that_can_happen_happens_and_breaks_nothing():
     """A simulation in which nothing happens would find nothing."""
@@ -81,24 +78,11 @@ def test_all_that_can_happen_happens_and_breaks_nothing():
     assert happened["judged to hold again"] > 2 * len(SWEEP)
 
 
-@pytest.mark.long
+@pytest.mark.gate
 @pytest.mark.parametrize(("seed", "scenario"), FOUND)
 def test_what_was_found_once_is_mended(seed, scenario):
     done = run(seed, scenario)
     assert not done.fault, failure(done, scenario)
-
-
-@pytest.mark.long
-@pytest.mark.timeout(FRESH_S + 300)
-def test_fresh_seeds_break_nothing():
-    """Other ones each day, as many as there is time for."""
-    seed = 1000 * date.today().toordinal()
-    until_s = time.monotonic() + FRESH_S
-    while time.monotonic() < until_s:
-        scenario = "" if seed % 10 else "sleeping"  # which none is by itself
-        done = run(seed, scenario)
-        assert not done.fault, failure(done, scenario)
-        seed += 1
 
 
 def test_in_good_weather_nobody_is_lost_and_nothing_fails():
@@ -110,7 +94,7 @@ def test_in_good_weather_nobody_is_lost_and_nothing_fails():
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("longer", [(), pytest.param((1, 6, 24), marks=pytest.mark.long)])
+@pytest.mark.parametrize("longer", [(), pytest.param((1, 6, 24), marks=pytest.mark.gate)])
 def test_a_seed_is_the_same_run_in_another_process(longer):
     """Whatever order the sets of that process have."""
     program = (

@@ -11,6 +11,8 @@ from simulation.scenarios import chosen
 from simulation.shrink import shrunk
 from simulation.suite import main
 
+pytestmark = pytest.mark.gate
+
 
 def test_a_story_can_be_read():
     _, plan = chosen(3, "governed", duration_s=40.0, servers=3, clients=12, programs=6)

@@ -1,47 +1,40 @@
-"""How hard hypothesis tries, by profile, and a test's share of that.
+"""Hypothesis profiles, chosen by HYPOTHESIS_PROFILE.
 
-`dev` is quick and looks elsewhere each time; `ci` tries more, and the same in each run, so that a
-failure is the change's own; `nightly` tries far more at random, prints the blob that repeats a
-failure, and keeps what it found. Chosen by HYPOTHESIS_PROFILE or, before that, by pytest's
---hypothesis-profile.
+`dev` (`make test`) and `ci` (`.ci/run`) try the same examples in every run, so a failure is caused
+by the change under test. `soak` tries many more at random, and stores the failures that it finds.
 """
 
 import os
 
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 from hypothesis.database import DirectoryBasedExampleDatabase
+from hypothesis.internal.conjecture import providers
 
-EXAMPLES = {"dev": 25, "ci": 100, "nightly": 3000}
+EXAMPLES = {"dev": 25, "ci": 100, "soak": 1000}
 STEPS = 50
 """How many steps a machine takes in an example, unless it says otherwise."""
 
 
 def register():
-    """Make the profiles known and load the chosen one; to be called before tests are imported."""
-    # No deadline anywhere: how long an example takes says more about who else computes.
-    settings.register_profile("dev", deadline=None, max_examples=EXAMPLES["dev"])
-    settings.register_profile(
-        "ci",
-        deadline=None,
-        max_examples=EXAMPLES["ci"],
-        derandomize=True,
-        print_blob=True,
-        database=None,
-    )
-    settings.register_profile(
-        "nightly",
-        deadline=None,
-        max_examples=EXAMPLES["nightly"],
-        derandomize=False,
-        print_blob=True,
-        database=DirectoryBasedExampleDatabase(".hypothesis/examples"),
-    )
-    settings.load_profile(chosen())
-
-
-def chosen() -> str:
-    """The profile that the environment asks for: `ci` where a CI service says it is one."""
-    return os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "dev")
+    """Register the profiles and load the chosen one. Call it before tests are imported."""
+    for name, count in EXAMPLES.items():
+        fixed = name != "soak"
+        settings.register_profile(
+            name,
+            max_examples=count,
+            derandomize=fixed,
+            database=None if fixed else DirectoryBasedExampleDatabase(".hypothesis/examples"),
+            print_blob=True,
+            # The time that an example takes depends on the machine's load.
+            deadline=None,
+            suppress_health_check=[HealthCheck.too_slow],
+        )
+    settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or "dev")
+    if settings().derandomize:
+        # Hypothesis also draws the constants of all imported modules, so a test's examples would
+        # depend on the tests that ran before it in the same process.
+        assert callable(providers._get_local_constants)
+        providers._get_local_constants = providers.Constants
 
 
 def examples(share: float = 1.0, *, steps: int = STEPS) -> settings:

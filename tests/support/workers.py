@@ -5,8 +5,9 @@ from functools import cached_property
 from itertools import groupby
 
 REAL_TIME = re.compile(
-    r"tests/(docs|page|conformance|contract|integration)/"
-    r"|tests/(unit/cli/test_cli_demo|released/test_(formats|http_api)|chaos/test_real_pools)"
+    r"tests/(docs|page|conformance|contract|generated|integration)/"
+    r"|tests/(unit/cli/test_cli_demo|chaos/test_real_pools)"
+    r"|tests/released/test_(exports|formats|http_api|upgrade)"
 )
 """The tests that take real time, and not the processor's."""
 AT_ONCE = 3
@@ -14,7 +15,11 @@ AT_ONCE = 3
 
 _DEMOS = ("tests/docs/", "tests/unit/cli/test_cli_demo")
 """They need the ports of a demo, so one worker runs them all."""
-_FIRST = (*_DEMOS, "tests/page/", "tests/integration/test_processes", "tests/conformance/")
+_FIRST = (
+    *_DEMOS,
+    *("tests/chaos/", "tests/conformance/", "tests/page/", "tests/released/test_upgrade"),
+    "tests/integration/test_processes",
+)
 """They take longest."""
 _LAST = "tests/integration/test_engine"
 """Half a second's delay is an election there, so they run when the others have calmed down."""
@@ -56,11 +61,9 @@ def scheduler(config, log):
 
         @cached_property
         def _waiting(self):
-            """The units in real time, the longest first; not the long tests that follow all."""
-            files = {}
-            for unit in filter(REAL_TIME.match, self.workqueue):
-                files.setdefault(unit.split("::")[0], unit)
-            return sorted(files.values(), key=lambda u: u.startswith(_LAST) - u.startswith(_FIRST))
+            """The units in real time, the longest first."""
+            waiting = filter(REAL_TIME.match, self.workqueue)
+            return sorted(waiting, key=lambda u: u.startswith(_LAST) - u.startswith(_FIRST))
 
     config.option.loadscopereorder = False
     return Scheduler(config, log)

@@ -21,6 +21,8 @@ from simulation.engine.operators import Change, Kind
 from simulation.engine.plan import SWITCHES, command_of, plan
 from simulation.engine.run import main, run_plan
 
+pytestmark = pytest.mark.gate
+
 CATCH_WITHIN = 200
 COUNTED_WRONGLY = re.compile("lead term|leads term .* where .* count since|two majorities")
 SWEEP = range(1, 25)
@@ -40,7 +42,6 @@ def test_nothing_that_raft_promises_is_broken_and_the_pool_recovers(servers, see
     run_plan(plan(seed, servers, membership="all" if seed % 2 else "none"))
 
 
-@pytest.mark.gate
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("servers", [3, 5])
 def test_all_that_can_happen_happens_and_breaks_nothing(servers):
@@ -53,7 +54,6 @@ def test_all_that_can_happen_happens_and_breaks_nothing(servers):
         assert happened[what], what
 
 
-@pytest.mark.gate
 @pytest.mark.timeout(600)
 def test_members_that_change_amid_faults_break_nothing():
     happened = Counter()

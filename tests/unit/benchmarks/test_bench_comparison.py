@@ -11,6 +11,8 @@ from benchmarks.clients import Load, median_of, processor_s
 from benchmarks.comparison import WAYS
 from benchmarks.comparison_page import page, rows
 
+pytestmark = pytest.mark.gate
+
 
 def _load(done: int, errors: int = 0) -> Load:
     return Load(done, 0, errors, 2.0, 0.5, 1.5, 50.0, 0.4)

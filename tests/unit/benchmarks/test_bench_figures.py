@@ -9,6 +9,8 @@ import pytest
 from benchmarks.figures import Spread, is_optimized, machine, machine_line, table
 from benchmarks.lag import LagProbe, Pause
 
+pytestmark = pytest.mark.gate
+
 
 def test_the_percentile_is_a_value_that_was_measured():
     assert Spread.of([float(n) for n in range(1, 101)]) == Spread(100, 50.5, 99.0, 100.0)

@@ -19,6 +19,8 @@ from licraft.core.commands import Entry, FormPool, Member
 from licraft.replication.pysyncobj_engine import EngineConfig, start_engine
 from licraft.server.log.replicated_state import ReplicatedState
 
+pytestmark = pytest.mark.gate
+
 NAMES = ("alpha", "beta", "gamma")
 
 

@@ -23,6 +23,8 @@ import licraft.cli.demo as demo_module
 from licraft.cli.main import cli
 from licraft.configuration.pool_files import PEER_PORT_OFFSET
 
+pytestmark = pytest.mark.gate
+
 WAIT_S = 60.0
 
 POOL_KEY = 43 * "A"

@@ -171,6 +171,7 @@ def test_a_server_that_joins_has_the_settings_of_the_site(tmp_path):
     assert write_joining(tmp_path, "acme", listed, new, NOW) == []
 
 
+@pytest.mark.gate
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 def test_systemd_takes_a_unit(tmp_path):
     assert run(tmp_path / "pool", "--systemd", "--servers", "1").exit_code == 0

@@ -14,6 +14,8 @@ from licraft.client.seats import Hold
 from licraft.testing.loop import run_virtual
 from licraft.wire import Problem
 
+pytestmark = pytest.mark.gate
+
 TTL_S, LEASE_S = 60.0, 3.0
 
 

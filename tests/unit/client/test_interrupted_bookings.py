@@ -11,6 +11,8 @@ from whole_pool import CAD
 
 from licraft.offline.saved_seats import SavedSeats
 
+pytestmark = pytest.mark.gate
+
 
 async def nothing(client, taken):
     """There are no offline seats yet."""

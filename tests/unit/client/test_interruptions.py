@@ -19,6 +19,8 @@ from whole_pool import CAD, TTL_S
 
 from licraft.errors import ClientError
 
+pytestmark = pytest.mark.gate
+
 
 async def checkout(client, seat, taken):
     taken.append(await client.checkout("cad"))

@@ -20,6 +20,8 @@ from licraft.licensing.codes import read_code
 from licraft.licensing.keys import _private, public_text
 from licraft.licensing.license_file import decode_license_file, read_license_file
 
+pytestmark = pytest.mark.gate
+
 # Always the same keys: the names of the cases depend on what is in the codes.
 VENDOR = Vendor(*(_private(Ed25519PrivateKey.from_private_bytes(bytes([n] * 32))) for n in (1, 2)))
 KEYS = [VENDOR.key.public]

@@ -30,6 +30,8 @@ from licraft.wire import (
     PolicyRequest,
 )
 
+pytestmark = pytest.mark.gate
+
 CASES = yaml.safe_load(Path(__file__).with_name("cases.yaml").read_text())["cases"]
 PRODUCTS = {"flexnet": options_file.FLEXNET, "rlm": options_file.RLM}
 CODES = {
