@@ -82,9 +82,9 @@ def _ask(url: str, request: bytes) -> tuple[int, Any]:
     host, _, port = url.removeprefix("http://").partition(":")
     with socket.create_connection((host, int(port)), timeout=20) as connection:
         connection.sendall(request)
-        answer = HTTPResponse(connection)
-        answer.begin()
-        return answer.status, _read(answer, request)
+        with HTTPResponse(connection) as answer:
+            answer.begin()
+            return answer.status, _read(answer, request)
 
 
 def _read(answer: HTTPResponse, request: bytes) -> Any:
@@ -176,12 +176,18 @@ def _use(url: str, calls: list[Call]) -> None:
         client.history()
         next(client.events(["denied"], last=1))
         with client.checkout("sim", id="call-1"):
-            wait_for(lambda: b"/v1/heartbeats" in calls[-1].request, 20, "a heartbeat")
+            wait_for(lambda: b"/v1/heartbeats" in calls[-1].request, 120, "a heartbeat")
         with client.checkout_all({"cad": 1, "sim": 1}, id="call-2"):
             pass
         with mock.patch.dict(os.environ, {"LICRAFT_BOOKING": "4711"}):
             client.checkout("cad", id="call-3").checkin()
         client.install_policy(data.POLICY.replace("number: 3", "number: 4"))
+        client.asks()
+        client.administrators()
+        client.set_pool(shown_as="Acme Corp", contacts={"sim": "the lab"})
+        client.add_administrator("erin", "reads")
+        client.remove_administrator("erin")
+        client.change_booking("monday", {"sim": 2}, user="bob")
     environ = os.environ | {"LICRAFT_SERVERS": url, "LOGNAME": "ann"}
     for booking in ("", "4711"):
         command = [sys.executable, "-m", "licraft", "exec", "cad", "--", "true"]

@@ -16,7 +16,7 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import date, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -24,16 +24,19 @@ from typing import Any
 from unittest import mock
 
 import httpx
+from licraft.vendor.codes import make_code
 from support.processes import POOL, ServerPool, free_ports, wait_for
 
 from licraft.cli.main import main
+from licraft.client import Client
 from licraft.offline.saved_seats import SavedSeats
-from licraft.vendor import make_code, read_code, write_license_file
+from licraft.vendor import read_code, write_license_file
 from released import earlier
 from released.short_log import command_of
 
 BINARY = ("journal", "snapshot")
-KEPT = (*BINARY, "audit.log", "license.yaml", "record.log")
+NOT_KEPT = ("lock", "place")
+"""`lock` has no data, and `place` has an inode, which would mark every checkout as a backup."""
 MACHINE = ["0a1b2c", "3d4e5f", "607182"]
 """The traits of the machine that has taken a seat along."""
 ANN = {"user": "ann", "host": "ws1", "app": "cad", "pid": 4711, "id": "c-1"}
@@ -80,6 +83,7 @@ ASKED = [
     "pool request",
     "audit show",
     "audit verify --against-pool {data}/audit.log",
+    "admin list",
     "policy show",
     "booking list",
     "offline list",
@@ -102,7 +106,7 @@ ASKED = [
 
 CHANGES = {
     *("applied_index", "incarnation", "index", "lease_remaining", "term", "trouble", "warning"),
-    *("days", "detail", "help", "week"),
+    *("advice", "concerns", "days", "detail", "help", "week"),
     *("status.version", "heartbeat.servers.version", "late.servers.version"),
     "client.id",
 }
@@ -147,9 +151,10 @@ def answers(folder: Path) -> dict[str, Any]:
         held, ended = _tokens(kept / "record.log")
         with httpx.Client(base_url=url, trust_env=False) as http:
             said = {"heartbeat": http.post("/v1/heartbeats", json={"tokens": held}).json()}
-            logged = sum(len(file.read_bytes().splitlines()) for file in kept.glob("usage/*"))
+            logged = len(_usage_events(kept))
             usage = http.get("/v1/usage").text.splitlines()
             said["usage"] = [json.loads(line) for line in usage[:logged]]
+            said["GET /v1/pool"] = http.get("/v1/pool").json()
             for command in ASKED:
                 said[command] = run(command.format(data=copy / "alpha", kept=kept), url)
             said["late"] = http.post("/v1/heartbeats", json={"tokens": ended}).json()
@@ -165,13 +170,12 @@ def served(folder: Path) -> Iterator[tuple[str, Path]]:
 
     Commands run at that time too, on the machine that has taken a seat along.
     """
-    left_s = _left_s(folder / "alpha/record.log")
-    with (
-        tempfile.TemporaryDirectory() as name,
-        _server(folder, Path(name), left_s) as url,
-        _machine(Path(name) / "machine", left_s),
-    ):
-        yield url, Path(name)
+    left_s = recorded_at_s(folder)
+    with tempfile.TemporaryDirectory() as name:
+        copy = Path(name)
+        unpack(folder, copy)
+        with server(copy, left_s) as url, machine(copy / "machine", left_s):
+            yield url, copy
 
 
 class _Since:
@@ -188,11 +192,19 @@ class _Since:
 
 
 @contextlib.contextmanager
-def _machine(folder: Path, wall_s: float) -> Iterator[None]:
+def machine(folder: Path, wall_s: float) -> Iterator[None]:
     """Have commands run on the machine whose offline seats are in `folder`, at that time."""
     clock, prepare = _Since(wall_s), SavedSeats.__init__
+
+    class ShiftedDatetime(datetime):
+        @classmethod
+        def now(cls, tz: Any = None) -> datetime:
+            return datetime.fromtimestamp(clock.wall(), tz)
+
     with (
-        mock.patch.dict(os.environ, {"LICRAFT_OFFLINE": str(folder)}),
+        mock.patch("licraft.client.proof.datetime", ShiftedDatetime),
+        # Quotas make some responses depend on the user, so it is the same as in the recordings.
+        mock.patch.dict(os.environ, {"LICRAFT_OFFLINE": str(folder), "LOGNAME": "root"}),
         mock.patch("licraft.offline.saved_seats.traits", return_value=MACHINE),
         mock.patch("licraft.offline.machine_time._boot", return_value=f"at {wall_s}"),
         mock.patch.object(SavedSeats, "__init__", lambda files, _=None: prepare(files, clock)),
@@ -205,9 +217,8 @@ def _tokens(record: Path) -> tuple[list[str], list[str]]:
 
     What its own client gave back is left out: the second release made new checkouts of these.
     """
-    lines = [line for line in map(json.loads, record.open()) if isinstance(line, list)]
-    logs = [line for file in record.parent.glob("usage/*") for line in file.open()]
-    returned = {e.get("checkout") for e in map(json.loads, logs) if e["kind"] == "returned"}
+    lines = [line for line in json_lines(record) if isinstance(line, list)]
+    returned = {e.get("checkout") for e in _usage_events(record.parent) if e["kind"] == "returned"}
     ended = [line[1] for line in lines if line[0] == "-"]
     granted = {line[1]: line[4] for line in lines if line[0] in "+="}
     return (
@@ -216,26 +227,37 @@ def _tokens(record: Path) -> tuple[list[str], list[str]]:
     )
 
 
-def _left_s(record: Path) -> float:
-    """When a server left its record: the wall clock at the last grant."""
-    lines = [line for line in map(json.loads, record.open()) if isinstance(line, list)]
+def json_lines(path: Path) -> list[Any]:
+    """Read a file with one JSON value per line."""
+    return [json.loads(line) for line in path.read_bytes().splitlines()]
+
+
+def _usage_events(data_dir: Path) -> list[Any]:
+    return [
+        event for file in sorted(data_dir.glob("usage/**/*.jsonl")) for event in json_lines(file)
+    ]
+
+
+def recorded_at_s(folder: Path) -> float:
+    """When the data in `folder` was recorded: the wall clock at the last grant."""
+    lines = [line for line in json_lines(folder / "alpha/record.log") if isinstance(line, list)]
     return max(value for line in lines for value in line if isinstance(value, float))
 
 
 @contextlib.contextmanager
-def _server(folder: Path, directory: Path, wall_s: float) -> Iterator[str]:
-    unpack(folder, directory)
-    api, peer = free_ports(2)
+def server(directory: Path, wall_s: float, ports: list[int] | None = None) -> Iterator[str]:
+    """Run the server of `directory`/alpha.yaml with its clock set to `wall_s`; yield its URL."""
+    api, peer = ports or free_ports(2)
     environ = {key: value for key, value in os.environ.items() if not key.startswith("LICRAFT_")}
     listens = {"LICRAFT_API_LISTEN": api, "LICRAFT_PEER_LISTEN": peer}
     environ |= {name: f"127.0.0.1:{port}" for name, port in listens.items()}
     command = earlier.command_of(wall_s, directory / "alpha.yaml")
     with (directory / "log").open("wb") as log:
-        server = subprocess.Popen(command, env=environ, stdout=log, stderr=log)
+        process = subprocess.Popen(command, env=environ, stdout=log, stderr=log)
     url = f"http://127.0.0.1:{api}"
 
     def ready() -> bool:
-        assert server.poll() is None, (directory / "log").read_text()[-3000:]
+        assert process.poll() is None, (directory / "log").read_text()[-3000:]
         with contextlib.suppress(httpx.TransportError):
             return httpx.get(f"{url}/readyz", trust_env=False).status_code == 200
         return False
@@ -244,8 +266,20 @@ def _server(folder: Path, directory: Path, wall_s: float) -> Iterator[str]:
         wait_for(ready, 60, "the server is ready")
         yield url
     finally:
-        server.kill()
-        server.wait()
+        process.kill()
+        process.wait()
+
+
+def output_of(*arguments: Any, url: str = "") -> str:
+    """Run a command that must succeed, and return what it prints."""
+    output = io.StringIO()
+    with mock.patch.dict(os.environ, {"LICRAFT_SERVERS": url}), contextlib.redirect_stdout(output):
+        try:
+            main([str(argument) for argument in arguments])
+        except SystemExit as end:
+            if end.code:
+                raise AssertionError(f"{arguments} exited with status {end.code}") from None
+    return output.getvalue()
 
 
 def run(command: str, url: str) -> Any:
@@ -291,36 +325,46 @@ def _has_gone_on(before: Any, now: Any) -> bool:
 # --- What is written for a new version ---
 
 
-def write(folder: Path) -> None:
-    """Have a pool live for a minute, and keep the data of its last server."""
+def write(folder: Path, record_more: Callable[[ServerPool], None]) -> None:
+    """Run a pool for a minute and keep its last server's data; `record_more` runs at the end."""
     with tempfile.TemporaryDirectory() as name:
         pool = ServerPool(Path(name) / "pool", 3, lease_s=1.0, ttl_s=20.0)
         try:
             _live(pool)
-            with _machine(folder / "machine", time.time()):
+            with machine(folder / "machine", time.time()):
                 _use(pool)
+                _administer(pool)
+            remove_locks(folder / "machine")
+            record_more(pool)
+            # The last grant dates the recording (see `recorded_at_s`).
+            pool.checkin("alpha", pool.checkout("alpha", "cad", 1, id="ann-5", client=ANN)["token"])
             pool.stop("alpha")
-            (folder / "alpha").mkdir(parents=True)
-            for kept in KEPT:
-                data = (pool.directory / "data/alpha" / kept).read_bytes()
-                if kept in BINARY:
-                    (folder / "alpha" / f"{kept}.txt").write_text(as_text(data), "ascii")
-                else:
-                    (folder / "alpha" / kept).write_bytes(data)
-            shutil.copytree(pool.directory / "data/alpha/usage", folder / "alpha/usage")
+            ignored = shutil.ignore_patterns(*NOT_KEPT)
+            shutil.copytree(pool.directory / "data/alpha", folder / "alpha", ignore=ignored)
+            for path in (folder / "alpha" / binary for binary in BINARY):
+                path.with_suffix(".txt").write_text(as_text(path.read_bytes()), "ascii")
+                path.unlink()
             shutil.copy(pool.directory / "vendor.pub", folder)
         finally:
             pool.close()
     (folder / "alpha.yaml").write_text(CONFIG)
 
 
+def remove_locks(directory: Path) -> None:
+    """Remove the empty lock files that commands leave behind."""
+    for path in directory.glob("*.lock"):
+        path.unlink()
+
+
 def _live(pool: ServerPool) -> None:
     pool.start(run=command_of)
     pool.wait_ready()
+    pool_key = wait_for(lambda: pool.get("alpha", "/v1/pool")["pool_key"], 20, "the pool has a key")
     codes = [
         make_code(pool.vendor, feature="cad", count=12, version="2027", options={"site": "north"}),
         make_code(pool.vendor, feature="sim", count=5, expires=date(2999, 12, 31), pool=POOL),
         make_code(pool.vendor, feature="old", count=3, expires=date(2020, 1, 1)),
+        make_code(pool.vendor, feature="cam", count=8, pool_key=pool_key),
     ]
     text = write_license_file(POOL, 7, [read_code(code, [pool.vendor.public]) for code in codes])
     _change(pool, "PUT", "/v1/license", content=text.encode())
@@ -335,6 +379,8 @@ def _live(pool: ServerPool) -> None:
     for name in ("gamma", "beta"):
         _change(pool, "DELETE", f"/v1/servers/{name}")
         wait_for(partial(_is_gone, pool, name), 90, f"{name} is gone")
+    # A long TTL keeps the seats from expiring while a slow machine records or replays the data.
+    _change(pool, "PUT", "/v1/pool", {"ttl": 120})
     _change(pool, "PUT", "/v1/features/cad/distribution", {"distribution": {"alpha": 10}})
     _change(pool, "PUT", "/v1/features/cad/borrowing", {"threshold": 0.7, "floor": 3, "cap": 11})
     _change(pool, "POST", "/v1/features/sim/allocations", {"count": -1})
@@ -359,8 +405,22 @@ def _use(pool: ServerPool) -> None:
     wait_for(partial(_is_logged, pool), 20, "the denial is in the usage log")
 
 
+def _administer(pool: ServerPool) -> None:
+    """Use the commands of state version 3, and leave a tombstone of a revoked checkout."""
+    with Client([pool.urls["alpha"]], pool.admin, user="bob", host="ws2") as client:
+        contacts = {"cad": "cad@example.com"}
+        client.set_pool(shown_as="Acme", contact="help desk", contacts=contacts, public=True)
+        client.add_administrator("carol", "administers")
+        client.add_administrator("dave", "reads")
+        client.remove_administrator("dave")
+        client.change_booking("monday", {"sim": 1}, user="bob")
+        pool.checkout("alpha", "cam", 1, id="ann-6", client=ANN)
+        client.remove("ann-6")
+        client.ask("ann-1", "needed for a demo")
+
+
 def _is_logged(pool: ServerPool) -> bool:
-    files = (pool.directory / "data/alpha/usage").glob("*")
+    files = (pool.directory / "data/alpha/usage").glob("*.jsonl")
     return any(b'"denied"' in file.read_bytes() for file in files)
 
 

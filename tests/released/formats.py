@@ -7,10 +7,11 @@ version to `licraft.core.versions` adds a folder, and reads all of them.
 from __future__ import annotations
 
 import json
+from functools import partial
 from pathlib import Path
 
 from licraft.core.versions import KNOWN
-from released import calls, data, messages, replicated, text
+from released import calls, data, exports, messages, replicated, text
 
 FOLDER = Path(__file__).parent
 FORMATS = sorted(FOLDER.glob("format-*"))
@@ -27,9 +28,17 @@ def write_newest() -> None:
     logs = [list(replicated.written(log, KNOWN)) for log in replicated.logs()]
     write_lines(folder / "logs.txt", [line for log in logs for line in [*log, ""]])
     write_lines(folder / "messages.txt", messages.lines())
-    data.write(folder / "data")
+    write_pool_files(folder)
+    exports.write_register(folder / "register")
+
+
+def write_pool_files(folder: Path) -> None:
+    """Record everything that needs a running pool."""
+    data.write(folder / "data", partial(exports.write, folder))
     calls.write(folder)
     (folder / "answers.json").write_text(text.dump(data.answers(folder / "data")) + "\n", "utf-8")
+    restored = exports.restore_archive(folder)
+    (folder / "saved-pool/restored.json").write_text(text.dump(restored) + "\n", "utf-8")
 
 
 def write_lines(path: Path, lines: list[str]) -> None:

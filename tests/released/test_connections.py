@@ -69,13 +69,20 @@ def connected(
         alpha.on_activity = alpha.flush
         await alpha.start(addresses["alpha"])
 
+        writers: list[asyncio.StreamWriter] = []
+
         async def connect() -> Released:
-            return Released(*await asyncio.open_connection("127.0.0.1", port))
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            writers.append(writer)
+            return Released(reader, writer)
 
         try:
             await play(alpha, connect)
         finally:
             alpha.destroy()
+            for writer in writers:
+                writer.close()
+            await asyncio.gather(*(w.wait_closed() for w in writers), return_exceptions=True)
 
     asyncio.run(program())
 

@@ -14,8 +14,8 @@ from released import data, formats, messages, replicated
 every_format = pytest.mark.parametrize("folder", formats.FORMATS, ids=lambda folder: folder.name)
 
 
-def test_the_first_format_is_there() -> None:
-    assert formats.FORMATS[0].name == "format-1"
+def test_the_released_formats_are_there() -> None:
+    assert [folder.name for folder in formats.FORMATS[:3]] == ["format-1", "format-2", "format-3"]
 
 
 @every_format
@@ -54,6 +54,18 @@ def test_a_server_goes_on_with_the_data_that_a_released_one_left(folder: Path) -
     """The commands say the same of it, in JSON."""
     before = json.loads((folder / "answers.json").read_text("utf-8"))
     assert list(data.lost(before, data.answers(folder / "data"))) == []
+
+
+@pytest.mark.parametrize("folder", formats.FORMATS[2:], ids=lambda folder: folder.name)
+def test_a_server_keeps_the_tombstones_and_logs_of_a_released_one(folder):
+    """A server replaces a `former.log` that it cannot read, and its responses may not show that."""
+    recorded = folder / "data/alpha"
+    files = [recorded / "former.log", recorded / "audit.log", *recorded.glob("usage/**/*.jsonl")]
+    assert b"ann-6" in files[0].read_bytes()
+    with data.served(folder / "data") as (_, copy):
+        for file in files:
+            continued = copy / "alpha" / file.relative_to(recorded)
+            assert continued.read_bytes().startswith(file.read_bytes()), file.name
 
 
 FIRST = formats.FOLDER / "format-1"

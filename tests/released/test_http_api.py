@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from released import calls, http_api, text
-from released.formats import FOLDER
+from released.formats import FORMATS
 
 RELEASED: http_api.Manifest = text.read("http_api")
 CHECKOUT = "POST /v1/authorizations"
@@ -21,9 +21,10 @@ def test_programs_find_the_calls_fields_and_problems() -> None:
     assert http_api.broken(RELEASED, http_api.describe()) == []
 
 
-def test_requests_of_released_programs_are_answered_as_they_were() -> None:
-    """Those that came with the second release: for policies, bookings, offline seats, events."""
-    assert list(calls.differences(FOLDER / "format-2")) == []
+@pytest.mark.parametrize("folder", FORMATS[1:], ids=lambda folder: folder.name)
+def test_requests_of_released_programs_are_answered_as_they_were(folder) -> None:
+    """Requests were recorded from the second release on."""
+    assert list(calls.differences(folder)) == []
 
 
 @pytest.mark.parametrize(

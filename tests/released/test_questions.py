@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from licraft.testing import InProcessPool, run_virtual
-from licraft.wire import Authorization, CheckoutRequest, ClientInfo
+from licraft.wire import Authorization, CheckoutRequest, ClientInfo, PolicyRequest
 
 ANN = ClientInfo(id="c-1", user="ann", host="ws1", pid=4711, app="cad")
 CLIENT = ["c-1", "ann", "ws1", 4711, "cad"]
@@ -154,5 +154,105 @@ def test_the_second_release_is_asked_as_it_was() -> None:
             assert b"queue?" in asked
             await pool.server("alpha").check("cad", 7, "", "ann", "ws1")
             assert pack(["unused", "cad"]) in asked
+
+    run_virtual(program())
+
+
+def recorded_requests(pool, server):
+    """Return a list that collects the RPCs that a server receives from now on."""
+    received, handler = [], pool.engine(server).handler
+
+    async def record(sender, body):
+        received.append(bytes(body))
+        return bytes(await handler(sender, body))
+
+    pool.engine(server).handler = record
+    return received
+
+
+def payloads(received, prefix):
+    return [body.removeprefix(prefix) for body in received if body.startswith(prefix)]
+
+
+def test_rpcs_of_the_third_release_are_answered():
+    async def program():
+        async with InProcessPool(2) as pool:
+            seat = await checked_out(pool, "alpha", "a-1")
+            await pool.advance(2)
+
+            async def ask(body):
+                return bytes(await pool.engine("beta").ask("alpha", body, 2.0))
+
+            search = ["search", "alpha", "cad", "ann", "ws", "a-1", 10, 0, 0.0]
+            lines, truncated, as_of_s, _ = unpack(await ask(pack(search)))
+            assert [line[:4] for line in lines] == [["a-1", "cad", 2, CLIENT]]
+            assert not truncated
+            # A different value in any one position excludes the checkout.
+            others = {2: "sim", 3: "bob", 4: "lap", 5: "a-2", 7: 3600, 8: as_of_s + 60}
+            for position, value in others.items():
+                changed = [*search[:position], value, *search[position + 1 :]]
+                assert unpack(await ask(pack(changed)))[:2] == [[], False], changed
+            lines, truncated, _, total = unpack(await ask(pack([*search[:6], 0, 0, 0.0])))
+            assert (lines, truncated, total) == ([], True, 1)
+
+            assert unpack(await ask(pack(["over", ["b-1", "b-2"]]))) == [[]]
+            assert unpack(await ask(b"service:")) == [True, [], []]
+            assert unpack(await ask(b"service:log")) == [True, [], []]
+            assert await ask(b"policy:number: 1\n") == b""
+
+            alerts = ["", ["the disk is nearly full"], "", None, True, ["disk"]]
+            assert await ask(b"trouble:" + pack(alerts)) == b""
+            assert "the disk is nearly full" in " ".join(pool.server("alpha").pool().trouble)
+
+            fates = unpack(await ask(b"checkin:" + pack([seat.token, "no token"])))
+            assert fates == {seat.token: "ended", "no token": "unknown"}
+            assert unpack(await ask(pack(search)))[0] == []
+
+    run_virtual(program())
+
+
+def test_the_third_release_can_fetch_the_usage_log():
+    async def program():
+        async with InProcessPool(2) as pool:
+            await checked_out(pool, "alpha", "a-1")
+            await pool.advance(5)
+
+            async def ask(before, number):
+                body = b"usage:" + pack([before, number])
+                return bytes(await pool.engine("beta").ask("alpha", body, 10.0))
+
+            first_time = (await ask("", 0)).decode()
+            events = [json.loads(line) for line in (await ask("2999-01-01", 0)).splitlines()]
+            assert events[0]["time"] == first_time
+            assert [event["checkout"] for event in events if event["kind"] == "granted"] == ["a-1"]
+            assert await ask("2999-01-01", 1) == b""
+
+    run_virtual(program())
+
+
+def test_the_third_release_receives_the_rpcs_that_it_knows():
+    async def program():
+        async with InProcessPool(2) as pool:
+            received = recorded_requests(pool, "beta")
+            seat = await checked_out(pool, "beta", "b-1")
+            alpha = pool.server("alpha")
+            await pool.advance(15)
+            assert pack(["", 0]) in payloads(received, b"usage:")
+
+            await alpha.authorizations("cad", "ann", None, "ws", silent_s=5)
+            assert pack(["search", "beta", "cad", "ann", "ws", "", 10_000, 5, 0.0]) in received
+            await pool.checkin("alpha", seat.token)
+            assert payloads(received, b"checkin:") == [pack([seat.token])]
+            await alpha.services.log("beta")
+            assert payloads(received, b"service:") == [b"log"]
+            await alpha.install_policy(PolicyRequest("number: 1\n"))
+            assert payloads(received, b"policy:") == [b"number: 1\n"]
+
+            # Alerts are sent again to a server that has restarted.
+            await pool.stop("beta")
+            pool.start("beta")
+            received = recorded_requests(pool, "beta")
+            await pool.advance(15)
+            assert unpack(payloads(received, b"trouble:")[-1])[:6] == ["", [], "", None, False, []]
 
     run_virtual(program())

@@ -10,7 +10,7 @@ from support.processes import POOL, ServerPool, wait_for
 
 from licraft.client import Client
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.gate, pytest.mark.timeout(600)]
 
 ROOT = Path(__file__).resolve().parents[2]
 SEATS, HELD = 30, 12
@@ -31,7 +31,7 @@ for client in clients:
 """
 
 
-@pytest.fixture(params=["8784bca", "1d774c8"])
+@pytest.fixture(params=["8784bca", "1d774c8", "94bd2dce"])
 def python(request, tmp_path):
     """The command of a Python that has a release as its licraft."""
     source, installed = tmp_path / "source.tar", tmp_path / "release"

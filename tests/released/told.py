@@ -42,19 +42,29 @@ from licraft.core.commands import (
 from licraft.core.kept import End, step_id
 from licraft.core.license import LicenseCode, LicenseFile, packed
 from licraft.core.policy import PolicyFile
+from licraft.core.saved import saved_part
 from licraft.core.site_commands import (
+    AddAdministrator,
+    ChangeBooking,
     EndBooking,
     EndKept,
     EndRights,
     ExtendKept,
+    ForgetTtl,
     InstallPolicy,
     KeepBooking,
     KeepSeats,
     LendBooked,
     NoteRights,
+    NoteTrouble,
     PlanBooking,
+    Redistribute,
+    RemoveAdministrator,
+    RestorePool,
     ReturnBooked,
     ServeFirst,
+    SetPool,
+    SignalServer,
     TakeRight,
 )
 from licraft.core.state import PoolState
@@ -67,7 +77,7 @@ DAY_S = 86_400
 class Story:
     """A pool of three that knows the newest version; `log` has its entries."""
 
-    def __init__(self, *codes: LicenseCode, knows: int = KNOWN) -> None:
+    def __init__(self, *codes: LicenseCode, knows: int = KNOWN, licensed: bool = True) -> None:
         self.state = PoolState()
         self.log: list[Entry] = []
         self._serials: Counter[tuple[str, int]] = Counter()
@@ -75,7 +85,8 @@ class Story:
         self.say(form())
         for name in NAMES:
             self.say(ServerUp(name, 1, 0.8, "nonce", knows))
-        self.license(*codes)
+        if licensed:
+            self.license(*codes)
         self.time(0)
 
     def say(self, *commands: Command, by: str = "") -> None:
@@ -131,6 +142,10 @@ def stories() -> list[list[Entry]]:
         borrows,
         clock,
         queues,
+        pool_settings,
+        changed_bookings,
+        proved_seats,
+        restored_pool,
     )
     return [story().log for story in told]
 
@@ -421,4 +436,94 @@ def queues() -> Story:
         seconds = range(begin, begin + 259)
         pool.say(*(RenewLease(ALPHA, 1, n + 1, {}, now_s + n) for n in seconds))
     pool.say(*(ServeFirst(f"c-{number}", "") for number in range(102)))
+    return pool
+
+
+def pool_settings() -> Story:
+    """Version 3: pool settings, administrators, notifications, signals and redistribution."""
+    pool = Story(code(9, "alpha:3^beta:3^gamma:3"))
+    contacts = (("", "help desk"), (CAD, "cad@example.com"))
+    pool.ask(SetPool(600.0, "Acme", contacts, True, True, ("disk", "disk"), ("it@example.com",)))
+    pool.ask(SetPool(ttl_s=0.001))
+    pool.ask(SetPool(ttl_s=300.0, contacts=((CAD, ""),), public_names=False))
+    pool.say(ForgetTtl(pool.state.ttl_index - 1))
+    pool.say(ForgetTtl(pool.state.ttl_index))
+    pool.ask(AddAdministrator("ann", "administers", "a" * 64))
+    pool.ask(AddAdministrator("ann", "reads", "b" * 64))
+    pool.ask(AddAdministrator("bob", "reads", "c" * 64))
+    pool.ask(RemoveAdministrator("bob"))
+    pool.ask(RemoveAdministrator("bob"))
+    alerts = (("down beta", "beta is down"), ("disk", "the disk is full"))
+    pool.say(NoteTrouble(ALPHA, begun=alerts), by=ALPHA)
+    pool.say(NoteTrouble(ALPHA, told=(("down beta", False), ("unknown", False))), by=ALPHA)
+    pool.say(NoteTrouble(ALPHA, over=("down beta", "unknown")), by=ALPHA)
+    pool.say(NoteTrouble(ALPHA, told=(("down beta", True), ("disk", True))), by=ALPHA)
+    pool.ask(SignalServer(BETA, "restart"))
+    pool.ask(SignalServer("unknown", "stop"))
+    pool.down(BETA)
+    pool.reclaim(BETA)
+    pool.up(BETA)
+    pool.say(Redistribute())
+    pool.ask(Drain(GAMMA, True))
+    pool.ask(Drain(GAMMA, False))
+    pool.say(Redistribute())
+    return pool
+
+
+def changed_bookings() -> Story:
+    """Version 3: held and planned bookings grow, shrink and are extended."""
+    pool = Story(code(18), code(6, feature=CAM))
+    now_s = pool.state.time_s
+    pool.say(KeepBooking(ALPHA, "j", (("j-cad", CAD, 3),), ANN, DAY_S, False), by=ALPHA)
+    pool.say(PlanBooking("later", ((CAD, 3),), ANN, now_s + DAY_S, DAY_S))
+    pool.say(LendBooked(BETA, step_id("j", pool.state.bookings["j"], "one"), CAD, 2, ANN), by=BETA)
+
+    def change(job: str, *features: tuple[str, int], **more: object) -> None:
+        index = pool.state.bookings[job].index
+        pool.say(ChangeBooking(ALPHA, job, index, features, **more), by=ALPHA)
+
+    change("j", (CAD, 4))
+    change("j", (CAD, 4), (CAM, 1), checkouts=(("more-cad", CAD, 1), ("more-cam", CAM, 1)))
+    change("j", (CAD, 1))
+    change("j", (CAD, 2), (CAM, 0), until_s=now_s + 2 * DAY_S)
+    change("j", (CAD, 0))
+    change("later", (CAM, 2), until_s=now_s + 3 * DAY_S)
+    pool.say(ChangeBooking(ALPHA, "j", 1, ((CAD, 3),)), by=ALPHA)
+    return pool
+
+
+def proved_seats() -> Story:
+    """Version 3: a limit on proved seats, and the new fields of HandOver and ExtendKept."""
+    pool = Story(code(12))
+    now_s = pool.state.time_s
+
+    def take(id: str, count: int) -> None:
+        policy = pool.state.rights.policy
+        pool.say(TakeRight(ALPHA, id, CAD, count, policy, (), (), (), proofs=3), by=ALPHA)
+
+    take("a", 2)
+    take("b", 2)
+    pool.say(KeepSeats(ALPHA, "away", CAD, 1, ANN, now_s + DAY_S, ""), by=ALPHA)
+    take("away", 1)
+    pool.say(ExtendKept("away", now_s + 2 * DAY_S, "lap7"))
+    pool.say(HandOver("a", CAD, 2, ANN, ALPHA, BETA, 1, since_s=now_s - 0.5), by=ALPHA)
+    pool.say(EndRights(BETA, ("a",)), by=BETA)
+    take("b", 2)
+    return pool
+
+
+def restored_pool() -> Story:
+    """Version 3: a new pool is restored from a backup with settings, offline seats and bookings."""
+    lost = changed_bookings()
+    lost.say(KeepSeats(ALPHA, "away", CAD, 1, ANN, lost.state.time_s + DAY_S, "lap7"), by=ALPHA)
+    lost.ask(SetPool(600.0, "Acme", ((CAD, "cad@example.com"),), True))
+    lost.ask(SetBorrowing(CAD, GAMMA, BorrowingLimits(floor=1)))
+    lost.ask(SetDistribution(CAM, ((ALPHA, 1), (BETA, 4))))
+    lost.time(0.1)
+    saved = saved_part(lost.state)
+    pool = Story(licensed=False)
+    pool.ask(RestorePool(replace(saved, pool="other")))
+    pool.ask(RestorePool(saved))
+    pool.license(code(18), code(6, feature=CAM))
+    pool.ask(RestorePool(saved))
     return pool
