@@ -99,11 +99,14 @@ class LicenseOracle:
         """The file that follows `base` when a vendor's file comes; None if that is not newer."""
         signers = {code.signer for code, _ in file.rows}
         others = {code.signer for code, _ in base.rows} - signers
-        if not others:
+        # Vendors are compared one by one as soon as one has a number of its own.
+        if not others and all(base.number(code.signer) == base.sequence for code, _ in base.rows):
             return file
         how = self.compare(file, base, signers)
         if how != "newer":
             return base if how == "same" else None
+        if not others and file.sequence > base.sequence:
+            return file
         rows = (*base.of(*others), *file.rows)
         numbers = [(s, base.number(s)) for s in others] + [(s, file.number(s)) for s in signers]
         sequence = max(base.sequence + 1, file.sequence)

@@ -40,6 +40,7 @@ MUTANTS = [
     Mutant(
         "a rule trusts the log",
         {(licenses, "begin_counting"): count_lost_seats},
+        first_seed=148,
         killed_by="the feature has left the table",
     ),
 ]

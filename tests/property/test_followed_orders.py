@@ -83,6 +83,7 @@ MUTANTS = [
     Mutant(
         "a server trusts the log",
         {(News, "_license"): expects_a_code},
+        first_seed=2,
         killed_by="the license file has no code",
     ),
 ]

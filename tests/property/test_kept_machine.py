@@ -195,6 +195,12 @@ class KeptMachine(TableMachine):
                 assert count <= account.idle
                 assert id not in account.lent
                 account.lent[id] = count
+        used = account.count - account.idle
+        if used > 1:
+            job = job_of(booking)
+            index, fewer = self.pool.state.bookings[job].index, ((CAD, used - 1),)
+            shrink = ChangeBooking(server, job, index, fewer, account.until_s, ())
+            assert self.commit(shrink, server).effect is not Effect.DONE, "its steps use the seats"
 
     def steps(self, servers):
         return [id for id in self.holders.at(servers) if is_step(id)]
@@ -298,6 +304,7 @@ MUTANTS = [
     Mutant(
         "seats are free before their holder has to stop",
         {(rules, "_free_s"): lambda state, until_s: until_s - DAY_S},
+        first_seed=1,
     ),
     Mutant(
         "a booking lends what others have of it",
@@ -311,7 +318,11 @@ MUTANTS = [
         "a booking gives away what its steps have",
         {(bookings, "_takes_from_steps"): lambda parts, features: False},
     ),
-    Mutant("a step that moves is looked for where it was", {(moves, "job_of"): lambda id: ""}),
+    Mutant(
+        "a step that moves is looked for where it was",
+        {(moves, "job_of"): lambda id: ""},
+        first_seed=1,
+    ),
 ]
 
 

@@ -262,7 +262,9 @@ class LicenseMachine(RuleBasedStateMachine):
             if asked is not None and is_it(asked):
                 return asked, True
         found = (self.oracle.with_file(base, file) for file in list(self.files.values()))
-        return next(file for file in found if file is not None and is_it(file)), False
+        expected = [file for file in found if file is not None and is_it(file)]
+        assert expected, "a server proposes a file that follows from none that it was given"
+        return expected[0], False
 
     def renew(self, name: str, day: int):
         self.renewals += 1
@@ -281,7 +283,8 @@ class LicenseMachine(RuleBasedStateMachine):
                 await asyncio.sleep(TURN_S)
 
         self.loop.run_until_complete(turns())
-        assert not self.loop.faults, self.loop.faults
+        if self.loop.faults:
+            raise self.loop.faults[0]
         for server in self.servers.values():
             if server.call and server.call.task.done():
                 call, server.call = server.call, None
@@ -488,6 +491,7 @@ class LicenseMachine(RuleBasedStateMachine):
             assert not newer or self.oracle.refuses(given, server.keys)
             text = server.pool.state.license.text
             if current.sequence:
+                assert server.copy.exists()
                 assert server.copy.read_text() == text
                 assert self.files[text] == current
             found = [self.meaning(server.given), self.meaning(previous_of(server.copy))]

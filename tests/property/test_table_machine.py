@@ -137,7 +137,7 @@ class TableMachine(RuleBasedStateMachine):
         for event in applied.events:
             match event:
                 case Moved(id=id, count=count) if count:
-                    assert self.holders.home[id] == event.issuer
+                    assert self.holders.home.get(id) == event.issuer
                     assert self.holders.records[event.issuer][id] == count
                     self.holders.move(id, event.server, self.pool.state.index)
                 case ServerCameUp(server=name, adopted=adopted, reclaimed=reclaimed):

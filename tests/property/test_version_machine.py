@@ -88,7 +88,8 @@ class VersionMachine(RuleBasedStateMachine):
 
     def run(self, work: Coroutine[Any, Any, None]):
         self.runner.run(work)
-        assert not self.loop.faults, self.loop.faults[0]
+        if self.loop.faults:
+            raise self.loop.faults[0]
         for task in self.waiting:
             if task.done() and not task.cancelled():
                 task.result()

@@ -4,7 +4,6 @@ Real servers in virtual time. Checked: whenever somebody is served, nobody waits
 before; and when all seats have come back, nobody is left.
 """
 
-
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
@@ -64,8 +63,13 @@ class OrderMachine(RuleBasedStateMachine):
                 await self.crowd.stop()
                 await self.pool.__aexit__(None, None, None)
 
-        self.loop.run_until_complete(end())
-        self.loop.close()
+        try:
+            self.loop.run_until_complete(end())
+        finally:
+            self.loop.close()
+            # An exception in a callback is the cause of whatever else has failed.
+            if self.loop.faults:
+                raise self.loop.faults[0]
 
     def turn(self, waiter: Waiter) -> tuple[int, float]:
         return PLACES[waiter.user], waiter.began_s

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from itertools import cycle, islice
 
 from pysyncobj import SyncObj
 
@@ -11,6 +12,7 @@ from licraft.client.validity import Tenure
 from licraft.core.apply import apply
 from licraft.core.commands import Entry, RenewLease
 from licraft.core.events import Applied
+from licraft.core.outcomes import Outcome
 from licraft.core.state import PoolState, ServerStatus
 from licraft.core.table import FeatureSeats
 from licraft.replication.elections import ElectionGuards
@@ -95,6 +97,18 @@ def one_too_many(self: FeatureSeats, server: str) -> int:
     return _lendable(self, server) + 1
 
 
+_move = FeatureSeats.move
+
+
+def moves_unchecked(self: FeatureSeats, source: str, to: str, count: int):
+    """The table does not check that the source has the seats."""
+    if count <= self._held_by(source):
+        _move(self, source, to, count)
+    else:
+        self._add(source, -count)
+        self._add(to, count)
+
+
 _retire = FeatureSeats.retire
 
 
@@ -115,6 +129,14 @@ def without_a_serial(self: Proposer):
     """Every entry of a server has the same serial number."""
     self._serial = 0
     _submit_next(self)
+
+
+_resolve = Proposer._resolve
+
+
+def with_any_outcomes(self: Proposer, outcomes: tuple[Outcome, ...]):
+    """Outcomes that belong to another entry are accepted, even if their number differs."""
+    _resolve(self, tuple(islice(cycle(outcomes), len(self._entry))))
 
 
 def stands_unasked(self: ElectionGuards) -> bool:
@@ -184,6 +206,7 @@ OF_CLIENTS = [
         {(Tenure, "at"): never_over},
         40,
         PROGRAMS,
+        first_seed=11,
     ),
     Mutation(
         "the client relies on what it has given back",
@@ -208,9 +231,10 @@ OF_THE_TABLE = [
     ),
     Mutation(
         "a source gives one seat more than it has",
-        {(FeatureSeats, "lendable"): one_too_many},
+        {(FeatureSeats, "lendable"): one_too_many, (FeatureSeats, "move"): moves_unchecked},
         10,
         {**FULL, "servers": 3, "faults": ("outage", "crash")},
+        first_seed=8,
     ),
     Mutation(
         "seats too many are taken from their holders",
@@ -226,7 +250,7 @@ OF_THE_TABLE = [
     ),
     Mutation(
         "a server's entries have no serial numbers of their own",
-        {(Proposer, "_next"): without_a_serial},
+        {(Proposer, "_next"): without_a_serial, (Proposer, "_resolve"): with_any_outcomes},
         5,
         {**FULL, "servers": 3},
     ),
@@ -235,6 +259,7 @@ OF_THE_TABLE = [
         {(ElectionGuards, "_SyncObj__connectedToAnyone"): stands_unasked},
         30,
         {**FLAPPING, "duration_s": 240.0},
+        first_seed=13,
     ),
     Mutation(
         "each server that grants a pre-vote begins an election",

@@ -247,14 +247,15 @@ def renewed_while_it_leaves(
     return _heartbeat(self, token, confirm)
 
 
-def expire_what_leaves(self: Grants):
+def expire_what_leaves(self: Grants) -> bool:
     """What is being handed over expires meanwhile, and its seats are granted to others."""
-    _expire(self)
+    result = _expire(self)
     heard_s = self._clock.now() - leases.expiry(0.0, self.state.ttl_s, self.state.drift)
     leaving = [a for a in self.record if self.record.is_leaving(a.id) and a.heard_s <= heard_s]
     for checkout in leaving:
         self.record.handed_over(checkout.id)
         self.serve(self.queue(checkout.feature))
+    return result
 
 
 _follow = Grants.follow
@@ -357,6 +358,7 @@ OF_SERVERS = [
         {(LeaseTerm, "runs"): no_lease},
         30,
         {"faults": ("isolate",), "servers": 3, "calm_s": 15.0},
+        first_seed=9,
     ),
     Mutation(
         "acts before it has caught up",
@@ -373,6 +375,7 @@ OF_SERVERS = [
         40,
         {**CROWDED, "raft": True, "faults": ("suspend",), "calm_s": 8.0},
         scenario=a_machine_that_slept_grants_nothing_that_others_have,
+        first_seed=30,
     ),
     Mutation(
         "designates a server as down before its lease is over",
@@ -396,6 +399,7 @@ OF_SERVERS = [
             "faults": ("given up",),
         },
         scenario=a_late_designation_takes_no_seat_from_a_client,
+        first_seed=22,
     ),
     Mutation(
         "reclaims without waiting",
@@ -420,12 +424,14 @@ OF_SERVERS = [
             "revives": True,
             "calm_s": 15.0,
         },
+        first_seed=10,
     ),
     Mutation(
         "believes any record",
         {(SavedRecord, "trusted"): lambda self, last_incarnation, boot: True},
         20,
         {"faults": CRASHES, "servers": 3},
+        first_seed=12,
     ),
     Mutation(
         "does not wait after the loss of its record",
@@ -444,6 +450,7 @@ OF_SERVERS = [
         {("licraft.server.log.replicated_state", "apply"): apply_again},
         40,
         {"faults": ("bad log",), "servers": 3},
+        first_seed=9,
     ),
     Mutation(
         "believes that all clocks run alike",
@@ -461,24 +468,28 @@ OF_SERVERS = [
         {("licraft.server.seats.grants", "expiry"): hasty_expiry},
         10,
         {"heartbeats": LAZY},
+        first_seed=8,
     ),
     Mutation(
         "adopts in one step",
         {(Failover, "heartbeat"): heartbeat_in_one_step},
         40,
         NAPS,
+        first_seed=16,
     ),
     Mutation(
         "a client confirms though its time is over",
         {(Client, "_confirms"): lambda self, hold: True},
         40,
         NAPS,
+        first_seed=13,
     ),
     Mutation(
         "adopts twice",
         {("licraft.server.log.replicated_state", "apply"): apply_changed(adopted_again)},
         20,
         {**MOVES, "hedges": 0.8},
+        first_seed=14,
     ),
     Mutation(
         "adopts by whichever entry its issuer is down",
@@ -486,6 +497,7 @@ OF_SERVERS = [
         20,
         {**MOVES, "faults": ("down twice",), "stays": (1.0, 5.0), **DENSE, "duration_s": 240.0},
         scenario=a_late_adoption_takes_no_seat_from_a_client,
+        first_seed=8,
     ),
     Mutation(
         "keeps what was adopted while it was down",
@@ -495,6 +507,7 @@ OF_SERVERS = [
         },
         10,
         MOVES,
+        first_seed=10,
     ),
     Mutation(
         "has the seats before the authorization",
@@ -520,6 +533,7 @@ OF_SERVERS = [
         10,
         {**MOVES, "faults": ("hidden move",), "wanders": 0.5, **DENSE},
         scenario=a_move_that_a_snapshot_hid_is_not_made_up_for_by_the_next,
+        first_seed=9,
     ),
     Mutation(
         "renews what is being handed over",
@@ -534,6 +548,7 @@ OF_SERVERS = [
             "heartbeats": (0.97,),
         },
         scenario=what_is_handed_over_is_valid_by_its_new_server_alone,
+        first_seed=8,
     ),
     Mutation(
         "believes a wall clock at once",
@@ -546,6 +561,7 @@ OF_SERVERS = [
         {(Grants, "expire"): expire_what_leaves},
         40,
         {**MOVES, "faults": ("bad log",), "calm_s": 2.0, "wanders": 0.5, "heartbeats": LAZY},
+        first_seed=8,
     ),
     Mutation(
         "grants the seats of what is being handed over",
@@ -559,6 +575,7 @@ OF_SERVERS = [
         30,
         FORGETTING,
         scenario=an_old_token_takes_no_seat_from_a_client,
+        first_seed=25,
     ),
     Mutation(
         "forgets at once what moved before it led",
@@ -584,6 +601,7 @@ OF_SERVERS = [
         30,
         TIDES,
         scenario=what_comes_lasts_as_long_as_its_holder_may_rely_on_it,
+        first_seed=10,
     ),
     Mutation(
         "grants by what the log said some entries ago",

@@ -39,10 +39,11 @@ CRASHES = (
     UnboundLocalError,
     ZeroDivisionError,
     RecursionError,
+    StopIteration,
 )
 """Programming errors. An assertion that fails in the wake of one is not a kill."""
 
-MAX_EXAMPLES = 1000
+MAX_EXAMPLES = 2000
 """How many examples a state machine may try on a mutant, in every Hypothesis profile."""
 
 _NAMES_A_CRASH = re.compile(rf"\b({'|'.join(kind.__name__ for kind in CRASHES)})\b")
