@@ -13,7 +13,12 @@ from simulation.suite import main
 
 ROOT = Path(__file__).resolve().parents[2]
 _FUNCTION = ast.FunctionDef | ast.AsyncFunctionDef
-PAGES = [*sorted((ROOT / "docs").glob("*.rst")), *sorted((ROOT / "tests").rglob("*.rst"))]
+PAGES = [
+    ROOT / "CONTRIBUTING.rst",
+    ROOT / "SECURITY.rst",
+    *sorted((ROOT / "docs").glob("*.rst")),
+    *sorted((ROOT / "tests").rglob("*.rst")),
+]
 _NAMED = re.compile(r"``((?:licraft|tests|benchmarks|config|docs)/[\w/.-]*)(?:::([\w.]+))?``")
 
 
