@@ -71,6 +71,15 @@ def pytest_runtest_setup(item):
         os.nice(NICE - os.nice(0))
 
 
+@pytest.fixture(autouse=True)
+def _collect_garbage(request):
+    """Report an unclosed file or socket in the test that left it, not in some later one."""
+    yield
+    request.node.funcargs.clear()
+    gc.collect()
+    gc.freeze()  # The next collection looks only at new objects, which keeps it fast.
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem):
     """Run `async def test_...` in virtual time, or on the servers' loop if it is `real_time`."""

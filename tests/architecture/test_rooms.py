@@ -18,6 +18,8 @@ import pytest
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGE = ROOT / "licraft"
 MAX_LINES = 600
+TABLES = {"tests/simulation/mutations.py"}
+"""Declarative tables, which may be longer."""
 
 MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "errors": (),
@@ -285,7 +287,7 @@ def test_no_file_is_too_long_for_a_sitting(folder):
         str(path.relative_to(ROOT)): len(path.read_text(encoding="utf-8").splitlines())
         for path in sources(ROOT / folder)
     }
-    assert {path: length for path, length in lengths.items() if length > MAX_LINES} == {}
+    assert {path for path, length in lengths.items() if length > MAX_LINES} <= TABLES
 
 
 def test_every_room_and_module_says_what_it_is_for():

@@ -12,6 +12,7 @@ from unittest.mock import MagicMock
 
 import msgspec
 import uvloop
+from support.loopback import open_connection
 
 from licraft.api.access import Tokens
 from licraft.api.openapi import EXAMPLES
@@ -477,7 +478,7 @@ class Wire:
     @classmethod
     async def to(cls, port: int, **options: Any) -> Wire:
         """Connect."""
-        return cls(*await asyncio.open_connection("127.0.0.1", port, **options))
+        return cls(*await open_connection("127.0.0.1", port, **options))
 
     async def send(self, data: bytes):
         """Send bytes as they are."""

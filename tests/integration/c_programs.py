@@ -5,6 +5,7 @@ import shutil
 import subprocess
 import threading
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from tempfile import mkdtemp
@@ -100,12 +101,15 @@ class Program:
 
     def close(self):
         """Give all back; fail if a sanitizer has found something."""
-        if self.process.poll() is None:
+        if self.process.stdout.closed:
+            return
+        with suppress(BrokenPipeError):  # It may have exited already.
             self.process.stdin.close()
         watchdog = threading.Timer(60, self.process.kill)
         watchdog.start()
         try:
-            rest, found = self.process.stdout.read(), self.process.stderr.read()
+            with self.process.stdout, self.process.stderr:
+                rest, found = self.process.stdout.read(), self.process.stderr.read()
         finally:
             watchdog.cancel()
         assert (self.process.wait(20), found) == (0, ""), found[-6000:]

@@ -77,6 +77,10 @@ class FakeServer:
     def stop(self):
         async def stop():
             assert self.listener is not None
+            # asyncio leaks a connection that it is still accepting when its server closes.
+            for listening in self.listener.sockets:
+                self.pool.loop.remove_reader(listening.fileno())
+            await asyncio.sleep(0.01)
             self.listener.close()
             for writer in list(self.writers):
                 writer.transport.abort()

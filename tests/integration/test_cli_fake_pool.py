@@ -15,11 +15,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 from client_fakes import Body, FakePool, Hang, Lose, Reply, eventually
-from support.old_codes import old_code
 
 from licraft.cli.main import cli
 from licraft.licensing.codes import make_code, read_code
-from licraft.licensing.keys import generate, write_keys
+from licraft.licensing.keys import write_keys
 from licraft.licensing.license_file import write_license_file
 from licraft.wire import MAX_LICENSE_BYTES
 
@@ -576,28 +575,3 @@ def test_only_the_main_thread_takes_signals(pool):
     assert all(mask & 1 << signal.SIGTERM - 1 for mask in masks)
     process.send_signal(signal.SIGTERM)
     assert finished(process)[0] == 143
-
-
-def test_a_file_whose_codes_replace_others_says_so(tmp_path):
-    key = generate()
-    old = [old_code(key, feature="mesh", count=5, version="2025", id="old")]
-    files = {"old": old}
-    for name, count, version in (("less", 2, "R2026a"), ("more", 6, "2026")):
-        files[name] = [*old, old_code(key, feature="mesh", count=count, version=version, id="new")]
-    new = {"feature": "mesh", "count": 4, "version": "2026", "id": "new"}
-    files["upgrade"] = [*old, make_code(key, **new, replaces=["old"])]
-    files["beside"] = [*old, make_code(key, **new)]
-    for number, (name, codes) in enumerate(files.items(), 1):
-        read = [read_code(code, [key.public]) for code in codes]
-        (tmp_path / name).write_text(write_license_file("acme", number, read))
-    less, more, upgrade, beside = (
-        licraft("license", "diff", str(tmp_path / "old"), str(tmp_path / name)).stdout
-        for name in ("less", "more", "upgrade", "beside")
-    )
-    assert less.endswith(
-        "mesh: 2 of 7 seats count: a code for version R2026a takes the place of those for 2025\n"
-    )
-    assert upgrade.endswith(
-        "mesh: 4 seats for 2026 of new take the place of 5 seats for 2025 of old\n"
-    )
-    assert "the place" not in more + beside

@@ -283,6 +283,8 @@ def test_the_loop_of_a_program_s_window_is_its_own(pool, monkeypatch):
         assert held.valid
 
 
+# A connection cannot be closed once its event loop has ended.
+@pytest.mark.filterwarnings("ignore:unclosed (transport|<socket):ResourceWarning")
 def test_an_async_client_goes_along_to_the_next_loop(pool, clock):
     client, told = AsyncClient(pool.urls, clock=clock), []
 
@@ -299,6 +301,7 @@ def test_an_async_client_goes_along_to_the_next_loop(pool, clock):
         assert not any(each.valid for each in more)
 
     asyncio.run(go_on(asyncio.run(hold())))
+    gc.collect()
     assert not in_use(pool)
     assert told == []
 

@@ -11,7 +11,7 @@ import threading
 import traceback
 import warnings
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 
@@ -24,6 +24,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
+from support.loopback import open_connection
 
 from licraft.client import (
     Client,
@@ -88,8 +89,9 @@ def device(pool: FakePool, away_s: float) -> Iterator[str]:
         writer.close()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter):
-        far_reader, far_writer = await asyncio.open_connection("127.0.0.1", pool.members[0].port)
-        await asyncio.gather(carry(reader, far_writer), carry(far_reader, writer))
+        with closing(writer), suppress(ConnectionError, asyncio.CancelledError):
+            far_reader, far_writer = await open_connection("127.0.0.1", pool.members[0].port)
+            await asyncio.gather(carry(reader, far_writer), carry(far_reader, writer))
 
     listening = pool.run(asyncio.start_server(serve, "127.0.0.1", 0))
     yield f"https://127.0.0.1:{listening.sockets[0].getsockname()[1]}"

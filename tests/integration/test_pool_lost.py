@@ -48,7 +48,8 @@ def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
     pool.ask("alpha", "POST", "/v1/features/cad/allocations", {"count": -1})
     program = Client(list(pool.urls.values()), client, vendor_key=folder / "vendor.pub")
     with program:
-        program.checkout("cad", wait=10)  # None is granted before the retired seat has left.
+        # None is granted before the retired seat has left.
+        seats = [program.checkout("cad", wait=10)]
         run(pool, tmp_path, "offline", "take", "cad", "-n", "2", *at, *map(str, admin))
         usage = folder / "data/beta/usage"
         wait_for(lambda: any('"offline"' in f.read_text() for f in usage.glob("*")), 20, "a log")
@@ -69,9 +70,8 @@ def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
         done = run(pool, tmp_path, "pool", "restore", str(file), *at)
         assert "goes on from" in done.stdout
 
-        seat = program.checkout("cad", wait=10)
-        assert seat.valid
-        program.checkout("cad", wait=10)
+        seats += [program.checkout("cad", wait=10) for _ in range(2)]
+        assert seats[1].valid
         with pytest.raises(NoSeatsAvailable):  # 1 of 5 is retired, and 2 are offline.
             program.checkout("cad")
     assert pool.get("alpha", "/v1/policy")["text"] == POLICY

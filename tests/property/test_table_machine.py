@@ -11,7 +11,6 @@ from dataclasses import replace
 import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
-from support.mutants import Mutant, assert_killed_by_machine
 from support.pools import CAD, NAMES, Pool, code, licensed
 from support.profiles import examples
 from support.strategies import NOBODY, bounds, few, late, seats
@@ -38,10 +37,8 @@ from licraft.core.commands import (
     SetDistribution,
     Solicit,
 )
-from licraft.core.events import Applied, Event, Moved, ServerCameUp
+from licraft.core.events import Applied, Moved, ServerCameUp
 from licraft.core.outcomes import Code, Effect, Outcome
-from licraft.core.rules import borrows, moves, shares
-from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 
 pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
@@ -540,64 +537,3 @@ class TableMachine(RuleBasedStateMachine):
 
 TestTable = TableMachine.TestCase
 TestTable.settings = examples(3, steps=60)
-
-
-# Mutants that the machine must kill.
-
-
-def _adopts_by_any_down(state: PoolState, command: Adopt, events: list[Event]) -> Outcome:
-    """An adoption counts whichever down it names."""
-    issuer = state.servers.get(command.issuer)
-    down_index = issuer.down_index if issuer else 0
-    return moves.adopt(state, replace(command, down_index=down_index), events)
-
-
-def _forgets_too_much(state: PoolState, command: ForgetMoves, events: list[Event]) -> Outcome:
-    """All moves are forgotten at once."""
-    return moves.forget_moves(state, replace(command, index=state.index), events)
-
-
-def _retires_uncounted(self: FeatureSeats, server: str, count: int) -> int:
-    """Retiring seats stay in service."""
-    return 0
-
-
-def _hides_its_surplus(self: FeatureSeats, target: dict[str, int] | None):
-    """Seats above the target stay where they are."""
-    self.target, self.changing, self.above_target = target, False, {}
-
-
-MUTANTS = [
-    Mutant(
-        "an adoption names any down", {("licraft.core.rules:RULES", Adopt): _adopts_by_any_down}
-    ),
-    Mutant(
-        "moves are forgotten too early",
-        {("licraft.core.rules:RULES", ForgetMoves): _forgets_too_much},
-    ),
-    Mutant(
-        "floors do not hold",
-        {(FeatureSeats, "lendable"): lambda self, server: self.allocations.get(server, 0)},
-    ),
-    Mutant("retiring seats stay in service", {(FeatureSeats, "withdraw"): _retires_uncounted}),
-    Mutant(
-        "seats above a target are not given up", {(FeatureSeats, "set_target"): _hides_its_surplus}
-    ),
-    Mutant(
-        "the borrow of a lost server is served",
-        {(borrows, "drop_borrows"): lambda state, server, events: None},
-    ),
-    Mutant(
-        "a borrow without hope goes on",
-        {(shares, "_end_hopeless_borrows"): lambda seats, events: None},
-    ),
-    Mutant(
-        "free seats are given to no server", {(borrows, "serve"): lambda state, seats, events: None}
-    ),
-]
-
-
-@pytest.mark.mutant
-@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
-def test_a_mutant_is_killed(mutant):
-    assert_killed_by_machine(mutant, TableMachine)

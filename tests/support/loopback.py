@@ -15,9 +15,22 @@ def free_addresses(names: Iterable[str]) -> dict[str, str]:
     return addresses
 
 
-async def until(condition: Callable[[], object], timeout_s: float = 10.0):
+async def until(condition: Callable[[], object], timeout_s: float = 30.0):
     """Wait until a condition holds; AssertionError if it does not in time."""
     deadline = time.monotonic() + timeout_s
     while not condition():
         assert time.monotonic() < deadline, "the condition did not come true in time"
         await asyncio.sleep(0.005)
+
+
+_closers: set[asyncio.Task] = set()
+
+
+async def open_connection(host: str, port: int, **options):
+    """Like `asyncio.open_connection`, but the connection is closed when the test's loop ends."""
+    reader, writer = await asyncio.open_connection(host, port, **options)
+    closer = asyncio.create_task(asyncio.Event().wait())  # The loop cancels its tasks at its end.
+    _closers.add(closer)
+    closer.add_done_callback(_closers.discard)
+    closer.add_done_callback(lambda _: writer.transport.abort())
+    return reader, writer

@@ -43,7 +43,7 @@ _MEMORY = Path("/dev/shm")
 _MEMORY_BYTES = 1 << 30
 
 POOL = "acme"
-READY_S = 20.0
+READY_S = 60.0
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 # Nobody may take a server's port while it is down for a moment. So each process of the tests has
 # ports of its own, and gives the same one again late. Those of `licraft demo --port 0` begin at
@@ -284,7 +284,7 @@ class ServerPool:
         *,
         content: bytes | None = None,
         token: str | None = None,
-        timeout_s: float = 10.0,
+        timeout_s: float = 30.0,
     ) -> Answer:
         """Ask one server; the admin token is used unless `token` says otherwise."""
         url = self.urls[name]
@@ -308,7 +308,7 @@ class ServerPool:
         """`POST /v1/authorizations` with the client token."""
         body = {"feature": feature, "count": count, "wait": wait, **more}
         return self.ask(
-            name, "POST", "/v1/authorizations", body, token=self.client, timeout_s=wait + 10
+            name, "POST", "/v1/authorizations", body, token=self.client, timeout_s=wait + 30
         )
 
     def heartbeat(

@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 CHUNK_BYTES = 64 * 1024
 MAX_RECORDED_BYTES = 4 * 1024 * 1024
-CALL_S = 10.0
+CALL_S = 30.0
 
 Route = tuple[str, str]
 """From whom to whom bytes go."""

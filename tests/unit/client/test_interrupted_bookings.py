@@ -46,8 +46,12 @@ async def agrees(client, pool):
     files = SavedSeats()
     here = {seat.id: seat.saved.ticket.until for seat in files.all() if not seat.fault}
     kept = pool.kept()
-    used = [id for id in here if files.places(files.read(id), 2) is None]
+    used = []
     for id in here:
+        if (places := files.places(files.read(id), 2)) is None:
+            used.append(id)
+        else:
+            places.free()
         await client.return_offline(id)
     if here != kept:
         return f"{here} are offline here, the pool keeps {kept}"

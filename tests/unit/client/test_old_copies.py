@@ -120,6 +120,7 @@ async def test_a_seat_that_could_not_be_given_back_is_still_known(seats):
         await seats.give_back("cad")
     holds, _ = await seats.grant({"cad": 1}, None)
     assert (len(holds), seats._pool.asked) == (1, 0)
+    seats.free([hold.token for hold in holds])
 
 
 async def test_a_request_that_may_have_been_granted_keeps_its_id(seats, monkeypatch):

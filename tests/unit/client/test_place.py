@@ -14,7 +14,7 @@ def test_each_checkout_of_a_client_has_a_place_of_its_own():
     async def run():
         async with WholePool() as pool, pool.client() as holder, pool.client() as client:
             seat = await holder.checkout("cad", CAD)
-            await client.checkout("cam")
+            other = await client.checkout("cam")
             told, waiting = [], []
             for who, asks in enumerate((client, holder, client)):
                 tell = partial(lambda who, place, _: told.append((who, place)), who)
@@ -23,6 +23,7 @@ def test_each_checkout_of_a_client_has_a_place_of_its_own():
                 await pool.advance(0.5)
             await pool.advance(12)
             assert told == [(0, 1), (1, 2), (2, 3)]
+            await other.checkin()
             await seat.checkin()
             await asyncio.gather(*waiting)
 

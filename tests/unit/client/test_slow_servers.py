@@ -56,7 +56,7 @@ def test_a_server_that_hangs_delays_a_denial_by_one_read_timeout():
 
     async def run():
         async with WholePool() as pool, pool.client() as holder, pool.client() as client:
-            await holder.checkout("cad", CAD)
+            seat = await holder.checkout("cad", CAD)
             pool.line.takes_s = 1000.0
             for count, wait_s, least_s, most_s in ((CAD + 1, 60, 4.0, 6.0), (1, 0, 0.0, 0.1)):
                 began_s = pool.now()
@@ -66,6 +66,7 @@ def test_a_server_that_hangs_delays_a_denial_by_one_read_timeout():
                 assert (denied.value.feature, denied.value.count) == ("cad", count)
                 assert denied.value.deployed == CAD
             pool.line.takes_s = 0.0
+            await seat.checkin()
 
     run_virtual(run())
 

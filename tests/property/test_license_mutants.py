@@ -1,0 +1,73 @@
+"""Mutants that the state machine of `test_license_machine` must kill."""
+
+from __future__ import annotations
+
+import pytest
+from support.mutants import Mutant, assert_killed_by_machine
+from test_license_machine import LicenseMachine
+
+from licraft.core import license as core_license
+from licraft.core.commands import (
+    InstallLicense,
+)
+from licraft.core.license import LicenseFile
+from licraft.core.rules import licenses, pool_clock
+from licraft.server.license import license_keeper, next_file
+
+pytestmark = pytest.mark.timeout(400)
+
+
+_advance = pool_clock.advance
+
+
+def _follows_the_fastest_clock(state, events):
+    """The pool clock follows the latest time that a server reports, instead of the median."""
+    reported = [(server, server.wall_s) for server in state.servers.values() if server.acts]
+    latest_s = max((wall_s for _, wall_s in reported), default=0)
+    for server, _ in reported:
+        server.wall_s = latest_s
+    _advance(state, events)
+    for server, wall_s in reported:
+        server.wall_s = wall_s
+
+
+MUTANTS = [
+    Mutant(
+        "another file of the same number is taken for the same",
+        {(LicenseFile, "says_the_same"): lambda self, other: True},
+    ),
+    Mutant(
+        "a code is added to whatever file there is by then",
+        {(license_keeper, "InstallLicense"): lambda license, base=None: InstallLicense(license)},
+    ),
+    Mutant(
+        "a file takes the place of all vendors' codes",
+        {(license_keeper, "with_file"): lambda pools, file, keys, alone=False: file},
+    ),
+    Mutant(
+        "all vendors' files are numbered together",
+        {(next_file, "file_numbers"): lambda file: [file.sequence] * len(file.codes)},
+    ),
+    Mutant(
+        "a settled conflict is shown for ever",
+        {(licenses, "_settle_conflicts"): lambda state: None},
+    ),
+    Mutant(
+        "versions are compared as texts",
+        {(core_license, "first_order"): lambda version: ((0, version),)},
+    ),
+    Mutant("nobody is replaced by name", {(core_license, "_named"): lambda codes, alone: set()}),
+    Mutant(
+        "the pool's copy is not followed",
+        {(license_keeper, "replace_text"): lambda path, text: None},
+    ),
+    Mutant(
+        "the pool believes the first clock", {(pool_clock, "advance"): _follows_the_fastest_clock}
+    ),
+]
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_machine(mutant, LicenseMachine)

@@ -1,0 +1,77 @@
+"""Mutants that the state machine of `test_table_machine` must kill."""
+
+from dataclasses import replace
+
+import pytest
+from support.mutants import Mutant, assert_killed_by_machine
+from test_table_machine import TableMachine
+
+from licraft.core.commands import (
+    Adopt,
+    ForgetMoves,
+)
+from licraft.core.events import Event
+from licraft.core.outcomes import Outcome
+from licraft.core.rules import borrows, moves, shares
+from licraft.core.state import PoolState
+from licraft.core.table import FeatureSeats
+
+pytestmark = pytest.mark.timeout(400)
+
+
+def _adopts_by_any_down(state: PoolState, command: Adopt, events: list[Event]) -> Outcome:
+    """An adoption counts whichever down it names."""
+    issuer = state.servers.get(command.issuer)
+    down_index = issuer.down_index if issuer else 0
+    return moves.adopt(state, replace(command, down_index=down_index), events)
+
+
+def _forgets_too_much(state: PoolState, command: ForgetMoves, events: list[Event]) -> Outcome:
+    """All moves are forgotten at once."""
+    return moves.forget_moves(state, replace(command, index=state.index), events)
+
+
+def _retires_uncounted(self: FeatureSeats, server: str, count: int) -> int:
+    """Retiring seats stay in service."""
+    return 0
+
+
+def _hides_its_surplus(self: FeatureSeats, target: dict[str, int] | None):
+    """Seats above the target stay where they are."""
+    self.target, self.changing, self.above_target = target, False, {}
+
+
+MUTANTS = [
+    Mutant(
+        "an adoption names any down", {("licraft.core.rules:RULES", Adopt): _adopts_by_any_down}
+    ),
+    Mutant(
+        "moves are forgotten too early",
+        {("licraft.core.rules:RULES", ForgetMoves): _forgets_too_much},
+    ),
+    Mutant(
+        "floors do not hold",
+        {(FeatureSeats, "lendable"): lambda self, server: self.allocations.get(server, 0)},
+    ),
+    Mutant("retiring seats stay in service", {(FeatureSeats, "withdraw"): _retires_uncounted}),
+    Mutant(
+        "seats above a target are not given up", {(FeatureSeats, "set_target"): _hides_its_surplus}
+    ),
+    Mutant(
+        "the borrow of a lost server is served",
+        {(borrows, "drop_borrows"): lambda state, server, events: None},
+    ),
+    Mutant(
+        "a borrow without hope goes on",
+        {(shares, "_end_hopeless_borrows"): lambda seats, events: None},
+    ),
+    Mutant(
+        "free seats are given to no server", {(borrows, "serve"): lambda state, seats, events: None}
+    ),
+]
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+def test_a_mutant_is_killed(mutant):
+    assert_killed_by_machine(mutant, TableMachine)
