@@ -77,6 +77,8 @@ def follow(page: Path, place: Path, *, installed: bool = True) -> None:
 def open_to_all(folder: Path) -> list[str]:
     """The keys, access tokens and archives of them that every user of the machine may read."""
     secrets = [path for end in SECRET for path in folder.rglob(f"*{end}") if path.is_file()]
+    # The README's reader has a clone, with the throwaway keys of recorded releases.
+    secrets = [path for path in secrets if not path.is_relative_to(folder / "tests/released")]
     return [path.name for path in secrets if path.stat().st_mode & stat.S_IROTH]
 
 

@@ -187,6 +187,7 @@ OF_CLIENTS = [
         80,
         UNHEARD,
         scenario=a_late_renewal_gives_no_more_time,
+        first_seed=52,
     ),
     Mutation(
         "the client counts a grant from its answer",

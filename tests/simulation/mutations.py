@@ -382,6 +382,7 @@ OF_SERVERS = [
         {("licraft.server.leader", "down_due"): hasty_down},
         80,
         {**CROWDED, "faults": ("cut off",), "drift": 0.01, "calm_s": 30.0},
+        first_seed=46,
     ),
     Mutation(
         "designates a server as down though it has renewed its lease",
