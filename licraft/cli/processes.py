@@ -283,7 +283,7 @@ class _Crew:
             if name not in self._all:
                 settings = settings_of(self._machine, name)
                 # A new one has to be accepted by the pool, for which the first one sees.
-                if self._first.ready or (settings.data_dir / JOURNAL_NAME).exists():
+                if self._first.ready or os.path.exists(settings.data_dir / JOURNAL_NAME):
                     self._all[name] = _Process(settings)
 
     def _tell_if_ready(self) -> None:

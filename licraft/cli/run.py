@@ -415,7 +415,9 @@ def read_tokens(settings: Settings) -> Tokens | None:
     if files is None:
         return None
     # A server that has served for years goes on with such tokens, and warns of them.
-    odd = [] if (settings.data_dir / JOURNAL_NAME).exists() else list(tokens_to_guess(settings))
+    # Unlike `Path.exists`, this does not raise on an unreadable data_dir: the start reports that.
+    has_served = os.path.exists(settings.data_dir / JOURNAL_NAME)
+    odd = [] if has_served else list(tokens_to_guess(settings))
     if odd:
         raise SettingsError("tokens", odd)
     admin, client = _tokens_in("admin", files.admin), _tokens_in("client", files.client)
