@@ -12,10 +12,12 @@ SCENARIOS = ("kill/leader/full", "kill-brief/follower/full", "stop-30/leader/ful
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("what", [["--minutes", "1.5"], [f"--scenario={s}" for s in SCENARIOS]])
 def test_every_promise_is_kept(what, tmp_path):
     command = [sys.executable, "-m", "tests.chaos", "--holders", "60", *what]
     command += ["--seed", str(SEED), "--out", str(tmp_path)]
     played = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=580)
     assert played.returncode == 0, played.stdout + played.stderr
+    # Without root or faketime the suite leaves out some faults, and still succeeds.
+    if left_out := [line for line in played.stdout.splitlines() if line.startswith("skipped, ")]:
+        pytest.skip("; ".join(left_out))

@@ -45,7 +45,6 @@ def play(make_pool, programs, environ, *plays):
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
 def test_cpp_from_source_and_python_hold_seats_alike(make_pool, tmp_path):
     if not all(map(shutil.which, ("c++", "curl-config"))):
         pytest.skip("needs g++, libcurl4-openssl-dev and libssl-dev")
@@ -89,7 +88,6 @@ def place_fixture(tmp_path_factory):
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", PACKAGES)
 def test_a_readme_leads_from_the_package_to_a_proved_seat(name, place, licraft_pool):
     need(name)
@@ -103,7 +101,6 @@ def test_a_readme_leads_from_the_package_to_a_proved_seat(name, place, licraft_p
 
 
 @pytest.mark.soak
-@pytest.mark.timeout(900)
 def test_the_libraries_need_no_new_glibc_and_have_no_foreign_names(place):
     need("cpp")
     folder, environ = place

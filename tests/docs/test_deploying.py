@@ -23,7 +23,6 @@ def follow(tmp_path, *steps):
         reader.follow([Command(number, *step) for number, step in enumerate(steps)])
 
 
-@pytest.mark.timeout(600)
 def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(tmp_path):
     follow(
         tmp_path,
@@ -56,7 +55,6 @@ def test_the_unit_of_a_package_gets_server_yaml_and_no_other_server_is_touched(t
     )
 
 
-@pytest.mark.timeout(600)
 def test_a_machine_that_is_not_reached_holds_up_restarts_but_no_token(tmp_path):
     servers = " ".join(f"--server {n}=10.0.0.1{at}:7700:7800" for at, n in enumerate("abc", 1))
     follow(

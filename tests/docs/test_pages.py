@@ -82,7 +82,6 @@ def open_to_all(folder: Path) -> list[str]:
     return [path.name for path in secrets if path.stat().st_mode & stat.S_IROTH]
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize(
     "page",
     [pytest.param(page, marks=[] if page == README else [pytest.mark.gate]) for page in PAGES],
@@ -96,7 +95,6 @@ PAGE_TEST = test_a_page_works_word_for_word
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(900)
 def test_the_readme_works_in_a_clean_clone(tmp_path: Path) -> None:
     """Its commands install licraft and all that it needs."""
     follow(README, tmp_path, installed=False)

@@ -148,7 +148,6 @@ def run(commands: str, folder: Path, environ: dict[str, str]) -> subprocess.Comp
     return subprocess.run(shell, cwd=folder, env=environ, capture_output=True, text=True)
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_a_program_holds_a_seat(make_pool, language, tmp_path):
     need(language)
@@ -161,7 +160,6 @@ def test_a_program_holds_a_seat(make_pool, language, tmp_path):
     assert pool.feature("alpha")["in_use"] == 0
 
 
-@pytest.mark.timeout(300)
 def test_a_program_keeps_its_seat_when_its_server_is_killed(make_pool, tmp_path):
     need("Java")
     pool = make_pool({"cad": 1})

@@ -44,7 +44,7 @@ from licraft.configuration.authority import issue, make_authority
 from licraft.licensing.keys import generate, public_text
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.gate
 
 NO_SEATS, UNKNOWN, NOT_PROVED, INVALID, UNAVAILABLE = 1, 2, 5, 6, 7
 

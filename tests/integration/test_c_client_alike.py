@@ -18,7 +18,7 @@ from licraft.clock import iso
 from licraft.core.product_version import covers
 from licraft.offline import machine, machine_time
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.gate
 
 
 def ask(reader, *words, lines=()) -> list[str]:

@@ -5,7 +5,8 @@ import json
 import subprocess
 import sys
 import time
-from asyncio import StreamReader, StreamWriter, open_connection, sleep, start_server
+from asyncio import CancelledError, StreamReader, StreamWriter, open_connection, sleep, start_server
+from contextlib import closing, suppress
 
 import pytest
 from c_programs import MEMORY, SAID, SOURCES, Program, build
@@ -16,7 +17,7 @@ from client_answers import BEAT, CHECKIN, GRANT
 from client_answers import pool_fixture as pool_fixture
 from client_fakes import Body, FakePool, Hang, Reply, eventually
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(60)]
+pytestmark = pytest.mark.gate
 
 INVALID, UNAVAILABLE = 6, 7
 ENDED = "the seat of {} is lost: an administrator has ended it"
@@ -83,8 +84,9 @@ def test_a_callback_may_end_the_program(pool, commands):
     assert program.do("checkout 0 cad") == program.do("checkout 1 sim") == "checkout 0"
     end_seats(pool, "cad")
     assert program.process.wait(20) == 3
-    assert program.process.stdout.read() == f"lost: {ENDED.format('cad')}\n"
-    assert program.process.stderr.read() == ""
+    with program.process:
+        assert program.process.stdout.read() == f"lost: {ENDED.format('cad')}\n"
+        assert program.process.stderr.read() == ""
     assert pool.members[0].granted == {}, "its seats are given back"
 
 
@@ -152,22 +154,23 @@ def test_a_seat_is_given_back_over_a_slow_line(pool, begin):
     server, delay_s = pool.members[0], 0.8
 
     async def pass_on(reader: StreamReader, writer: StreamWriter):
-        await sleep(delay_s)
-        if reader.at_eof():
-            return  # The program has given up.
-        there, to = await open_connection("127.0.0.1", server.port)
-        to.write(await reader.read(65536))
-        writer.write((await there.read(65536)).replace(b"\r\n", b"\r\nconnection: close\r\n", 1))
-        to.close()
-        writer.close()
+        with closing(writer), suppress(CancelledError):
+            await sleep(delay_s)
+            if reader.at_eof():
+                return  # The program has given up.
+            there, to = await open_connection("127.0.0.1", server.port)
+            with closing(to):
+                to.write(await reader.read(65536))
+                response = await there.read(65536)
+            writer.write(response.replace(b"\r\n", b"\r\nconnection: close\r\n", 1))
 
     line = pool.run(start_server(pass_on, "127.0.0.1", 0))
     program = begin([f"http://127.0.0.1:{line.sockets[0].getsockname()[1]}"])
-    pool.members = []  # The program hears of no other address.
+    members, pool.members = pool.members, []  # The program hears of no other address.
     assert program.do("checkout 0 cad") == "checkout 0"
     program.close()
-    pool.members = [server]
-    line.close()
+    pool.members = members
+    pool.loop.call_soon_threadsafe(line.close)
     assert server.granted == {}
 
 

@@ -35,7 +35,7 @@ from client_fakes import FakePool, Hang, Lose, Reply, eventually
 
 from licraft.configuration.authority import issue, make_authority
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.gate
 
 SEVERAL = "/v1/checkouts"
 

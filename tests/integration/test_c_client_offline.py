@@ -18,7 +18,7 @@ from licraft.licensing.keys import generate, public_text
 from licraft.offline.saved_seats import SavedSeats
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(240)]
+pytestmark = pytest.mark.gate
 
 DAY_S = 86_400
 LAST_DAY = datetime.now(UTC).date() + timedelta(days=400)

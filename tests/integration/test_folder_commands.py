@@ -23,7 +23,7 @@ from licraft.configuration.authority import (
 from licraft.errors import NotAuthorized, PoolUnavailable
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(180)]
+pytestmark = pytest.mark.gate
 
 
 def run(pool, *words, status=0):

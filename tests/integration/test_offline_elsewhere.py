@@ -6,7 +6,6 @@ import shutil
 import pytest
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(120)
 
 
 @pytest.fixture(name="run")

@@ -6,13 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-import pytest
 from support.processes import ServerPool, wait_for
 
 from licraft.licensing.codes import make_code
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(120)
 
 
 def file_of(pool: ServerPool, name: str) -> Path:

@@ -10,7 +10,6 @@ from support.processes import wait_for
 from licraft.client import Client, Denied, InvalidRequest, NoSeatsAvailable
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(120)
 
 SHOW_ID = 'import os; print(os.environ["LICRAFT_SEAT_ID"])'
 

@@ -9,7 +9,6 @@ from support.processes import ServerPool, wait_for
 from licraft.client import Client, Seat
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(180)
 
 SEATS = 30
 

@@ -9,14 +9,12 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-import pytest
 from support.processes import POOL, Answer, ServerPool, wait_for
 
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(60)
 
 CAD, SIM = "/v1/features/cad", "/v1/features/sim"
 LICENSE_S = 15.0

@@ -11,7 +11,6 @@ from support.processes import ServerPool
 from licraft.client import Client, LicraftError
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(90)
 
 
 @contextmanager

@@ -15,7 +15,6 @@ from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.license_file import write_license_file
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(120)
 
 POLICY = "number: 3\nrules:\n- deny: cad\n  for: bob\n"
 

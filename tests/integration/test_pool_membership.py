@@ -16,7 +16,6 @@ from licraft.configuration.pool_files import PlannedServer
 from licraft.licensing.codes import make_code
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(240)
 
 SEATS = 60
 

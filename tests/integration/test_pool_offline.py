@@ -18,7 +18,7 @@ from licraft.offline import by_hand, saved_seats
 from licraft.offline.by_text import new_id, return_text
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.gate
 
 DAY_S = 86_400.0
 

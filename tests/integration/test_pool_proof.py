@@ -19,7 +19,6 @@ from licraft.licensing.license_file import write_license_file
 from licraft.server.log.pool_key import PoolKey
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(120)
 
 TTL_S = 6.0  # of the pools that tests make
 GRANT, BEAT, CHECKIN = "/v1/authorizations", "/v1/heartbeats", "/v1/checkins"

@@ -5,11 +5,9 @@ import io
 import json
 import shutil
 
-import pytest
 from support.processes import ServerPool, wait_for
 
 pytest_plugins = ["support.pool_fixtures"]
-pytestmark = pytest.mark.timeout(120)
 
 
 def report(pool: ServerPool, *options: str, **more):

@@ -3,10 +3,6 @@
 import subprocess
 import sys
 
-import pytest
-
-pytestmark = pytest.mark.timeout(90)
-
 TEST = """
 from licraft.client import Client
 

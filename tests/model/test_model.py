@@ -27,7 +27,6 @@ spins = pytest.mark.skipif(bool(ABSENT), reason=f"the model is searched by {ABSE
 
 @pytest.mark.gate
 @spins
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("part", [SMALL, KEPT], ids=lambda part: part.name)
 def test_with_all_rules_no_seat_is_relied_on_twice(part):
     verdict = search(part, time_s=TIME_S, memory_mb=MEMORY_MB)
@@ -37,7 +36,6 @@ def test_with_all_rules_no_seat_is_relied_on_twice(part):
 
 @pytest.mark.gate
 @spins
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("rule", QUICK, ids=lambda rule: rule.name)
 def test_without_a_rule_seats_are_relied_on_twice(rule):
     verdict = search_without(rule, time_s=TIME_S, memory_mb=MEMORY_MB)

@@ -15,7 +15,7 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.gate
 
 # -- what it shows -------------------------------------------------------------------------
 

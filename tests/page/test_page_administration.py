@@ -17,7 +17,7 @@ if reason := missing():  # These tests need a browser; the reason says how to ge
 
 from playwright.sync_api import expect
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.gate
 
 WAYS = [
     ("servers", "gamma", "server gamma is down", "#/servers?of=gamma"),

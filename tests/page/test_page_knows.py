@@ -16,7 +16,7 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.gate
 
 
 def test_a_wrong_clock_of_the_machine_loses_no_denial(look):

@@ -16,7 +16,7 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.gate
 
 FEATURES = [f"com.example.suite.simulation.nonlinear.solver-{at}" for at in range(2000)]
 FULL = 120

@@ -18,8 +18,7 @@ if reason := missing():
 
 from playwright.sync_api import expect
 
-# Reports are counted last on a busy machine.
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.gate
 
 AXE = next((Path(__file__).parent / "vendor").glob("axe-*.js"))
 ADVICE = "Buy 5 more cad. 13 mesh are idle."

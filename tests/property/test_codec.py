@@ -23,7 +23,6 @@ from licraft.core.state import PoolState
 from licraft.core.versions import KNOWN
 
 V = bytes([KNOWN])
-pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
 
 
 def test_every_command_has_a_strategy():

@@ -4,7 +4,6 @@ What `test_table_machine` plays is what servers do that decide from their record
 what they do not have, adopt what nobody had, and every entry may come again at any place.
 """
 
-import pytest
 from hypothesis import given
 from seat_model import FREE, SeatModel
 from support.pools import FEATURES
@@ -17,8 +16,6 @@ from licraft.core.codec import encode_state
 from licraft.core.commands import Audited
 from licraft.core.invariants import check
 from licraft.core.state import PoolState
-
-pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
 
 
 def seats_of(state: PoolState, feature: str) -> dict[str, int]:

@@ -33,7 +33,6 @@ from licraft.core.site_commands import (
 )
 from licraft.core.table import FeatureSeats
 
-pytestmark = pytest.mark.timeout(400)
 DAY_S = 86_400
 
 

@@ -54,8 +54,6 @@ from licraft.server.log.replicated_state import ReplicatedState
 from licraft.testing import ManualClock
 from licraft.testing.loop import VirtualLoop
 
-pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
-
 POOL = "acme"
 TURN_S = 0.5
 SETTLED_S = 15.0

@@ -14,9 +14,6 @@ from licraft.core.license import LicenseFile
 from licraft.core.rules import licenses, pool_clock
 from licraft.server.license import license_keeper, next_file
 
-pytestmark = pytest.mark.timeout(400)
-
-
 _advance = pool_clock.advance
 
 

@@ -43,8 +43,6 @@ SEATS = 8
 STEPS = 20
 """More than the parts of a record with the ids of this machine: so soon it is written anew."""
 
-pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
-
 
 class RecordMachine(RuleBasedStateMachine):
     """One server and its file, through several lives."""

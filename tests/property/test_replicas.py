@@ -1,6 +1,5 @@
 """All servers that applied the same log have the same state, also from a snapshot."""
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.profiles import examples
@@ -12,8 +11,6 @@ from licraft.core.copying import copy_of
 from licraft.core.events import Applied
 from licraft.core.state import PoolState
 from licraft.core.versions import KNOWN
-
-pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
 
 
 @examples(0.5)

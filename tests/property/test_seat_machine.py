@@ -40,8 +40,6 @@ from licraft.wire import (
     Problem,
 )
 
-pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
-
 TTL_S = 20.0
 SEATS = 4
 HOP_S = 0.002

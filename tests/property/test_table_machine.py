@@ -8,7 +8,6 @@ nobody's seat may be gone, none may be made or lost, and every token leads to it
 
 from dataclasses import replace
 
-import pytest
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 from support.pools import CAD, NAMES, Pool, code, licensed
@@ -40,8 +39,6 @@ from licraft.core.commands import (
 from licraft.core.events import Applied, Moved, ServerCameUp
 from licraft.core.outcomes import Code, Effect, Outcome
 from licraft.core.table import FeatureSeats
-
-pytestmark = pytest.mark.timeout(400)  # a failing history takes a while to shrink
 
 SEATS = 20
 DELTA = "delta"

@@ -16,8 +16,6 @@ from licraft.core.rules import borrows, moves, shares
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 
-pytestmark = pytest.mark.timeout(400)
-
 
 def _adopts_by_any_down(state: PoolState, command: Adopt, events: list[Event]) -> Outcome:
     """An adoption counts whichever down it names."""

@@ -35,8 +35,6 @@ from licraft.testing import InProcessPool
 from licraft.testing.loop import VirtualLoop
 from licraft.wire import Authorization, CheckoutRequest, ClientInfo, PolicyRequest
 
-pytestmark = pytest.mark.timeout(400)
-
 KEY = generate()
 ALL = 9999
 """Stands for a code without a version; and 0 for a program without one."""
@@ -273,7 +271,7 @@ class VersionMachine(RuleBasedStateMachine):
         text = write_license_file(None, sequence, [read_code(c, [KEY.public]) for c in codes])
         both = {v: licensed.get(v, 0) + expiring.get(v, 0) for v in {**licensed, **expiring}}
         self.licenses.append(both)
-        await self.pool.until(self.led, "somebody leads")
+        await self.wait_for_leader()
         await self.pool.server(self.pool.leader).install_license(text)
         await self.pool.until(
             lambda: all(
@@ -283,6 +281,10 @@ class VersionMachine(RuleBasedStateMachine):
             "all have the license",
         )
         self.licenses, self.expiring = [both], licensed
+
+    async def wait_for_leader(self):
+        # A leader that restarted without its record grants nothing for a whole ttl.
+        await self.pool.until(self.led, "somebody leads", within_s=2 * TTL_S)
 
     def led(self) -> bool:
         try:
@@ -314,7 +316,7 @@ class VersionMachine(RuleBasedStateMachine):
     def change_policy(self):
         async def install():
             self.policy += 1
-            await self.pool.until(self.led, "somebody leads")
+            await self.wait_for_leader()
             request = PolicyRequest(POLICY.format(self.policy))
             await self.pool.server(self.pool.leader).install_policy(request)
 

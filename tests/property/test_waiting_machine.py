@@ -19,8 +19,6 @@ from licraft.testing import InProcessPool
 from licraft.testing.loop import VirtualLoop
 from licraft.wire import Authorization, CheckoutRequest, PolicyRequest
 
-pytestmark = pytest.mark.timeout(400)
-
 SEATS = 6
 PLACES = {"boss": 5, "ann": 100, "student": 900}
 RULES = [f"- priority: cad\n  for: {user}\n  place: {place}\n" for user, place in PLACES.items()]

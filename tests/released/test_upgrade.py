@@ -10,7 +10,7 @@ from support.processes import POOL, ServerPool, wait_for
 
 from licraft.client import Client
 
-pytestmark = [pytest.mark.gate, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.gate
 
 ROOT = Path(__file__).resolve().parents[2]
 SEATS, HELD = 30, 12

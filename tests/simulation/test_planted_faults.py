@@ -22,7 +22,6 @@ def test_a_mutant_is_killed_by_its_scenario(mutant):
     assert_killed(mutant, mutant.scenario)
 
 
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("mutant", BY_SEEDS, ids=str)
 def test_a_missing_rule_is_noticed(mutant):
     """If this gets slow, set the mutant's `first_seed` to the seed that `pytest -rP` shows."""

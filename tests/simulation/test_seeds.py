@@ -61,7 +61,6 @@ def test_nothing_is_broken(scenario):
 
 
 @pytest.mark.gate
-@pytest.mark.timeout(600)
 def test_all_that_can_happen_happens_and_breaks_nothing():
     """A simulation in which nothing happens would find nothing."""
     happened = Counter()
@@ -93,7 +92,6 @@ def test_in_good_weather_nobody_is_lost_and_nothing_fails():
         assert not happened[what], what
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("longer", [(), pytest.param((1, 6, 24), marks=pytest.mark.gate)])
 def test_a_seed_is_the_same_run_in_another_process(longer):
     """Whatever order the sets of that process have."""

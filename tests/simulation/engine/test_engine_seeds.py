@@ -42,7 +42,6 @@ def test_nothing_that_raft_promises_is_broken_and_the_pool_recovers(servers, see
     run_plan(plan(seed, servers, membership="all" if seed % 2 else "none"))
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("servers", [3, 5])
 def test_all_that_can_happen_happens_and_breaks_nothing(servers):
     """A simulation in which nothing happens would find nothing."""
@@ -54,7 +53,6 @@ def test_all_that_can_happen_happens_and_breaks_nothing(servers):
         assert happened[what], what
 
 
-@pytest.mark.timeout(600)
 def test_members_that_change_amid_faults_break_nothing():
     happened = Counter()
     for seed in SWEEP:

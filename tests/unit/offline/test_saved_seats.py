@@ -114,7 +114,9 @@ def test_programs_use_no_more_seats_than_there_are(files):
     assert files.places(seat, 1) is None
     first.free()
     second.free()
-    assert files.places(seat, 2) is not None
+    both = files.places(seat, 2)
+    assert both is not None
+    both.free()
 
 
 @pytest.mark.parametrize(
@@ -144,7 +146,9 @@ def test_a_program_that_is_killed_leaves_its_seat(files):
         assert other.stdout.readline() == "True\n"
         assert files.places(seat, 1) is None
         other.kill()
-    assert files.places(seat, 1) is not None
+    place = files.places(seat, 1)
+    assert place is not None
+    place.free()
 
 
 def test_a_folder_that_cannot_be_written_is_named(tmp_path, monkeypatch, clock):
