@@ -23,6 +23,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 _PR_SET_PDEATHSIG = 1  # linux/prctl.h
+_SYS_PIDFD_OPEN = 434  # conda-forge builds Python without `os.pidfd_open`.
 _MAX_BYTES = 1 << 20
 
 
@@ -162,7 +163,7 @@ def fork_commands(orders: socket.socket) -> None:
             if not order:
                 sys.exit()
             if pid := os.fork():
-                running[os.pidfd_open(pid)] = pid
+                running[libc.syscall(_SYS_PIDFD_OPEN, pid, 0)] = pid
                 orders.send(json.dumps([pid, None]).encode())
                 continue
             libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)

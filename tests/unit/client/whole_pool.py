@@ -1,6 +1,7 @@
 """A pool of real servers for the client module, without sockets and in virtual time."""
 
 import asyncio
+import atexit
 import os
 import random
 import time
@@ -66,6 +67,8 @@ class WholePool(InProcessPool):
             client.start()
         loop.thread = client._runner
         client._call(lambda _: self.__aenter__())
+        # The loop ends with the client, so `__aexit__` cannot run and remove the pool's files.
+        atexit.register(self._temporary.cleanup)
         return client
 
     def in_use(self):
