@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime, timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -44,8 +44,8 @@ class _Moment(click.DateTime):
         if found.year == 1900:
             found = _next(found)
         # When clocks are put forward, an hour is missing: its times are those of the next one.
-        is_there = found.astimezone(UTC).astimezone().replace(tzinfo=None) == found
-        return found if is_there else found.replace(fold=1)
+        # `timestamp` reads them so in every Python version; `astimezone` differs between versions.
+        return datetime.fromtimestamp(found.timestamp())
 
 
 def _job(context: click.Context, parameter: click.Parameter, name: str) -> str:

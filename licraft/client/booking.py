@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Mapping
-from datetime import datetime, timezone
+from datetime import datetime
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -65,7 +65,7 @@ async def change_booking(
 
 
 def _moment(time: datetime) -> str:
-    return iso(time.astimezone(timezone.utc).timestamp())
+    return iso(time.timestamp())
 
 
 def _request(fields: dict[str, Any], kind: type[_Request], client: ClientInfo) -> _Request:

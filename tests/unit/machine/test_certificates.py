@@ -29,7 +29,7 @@ def shaken_hands(server, client):
 @pytest.mark.parametrize("has_files_in_memory", [True, False])  # conda-forge's Python has none
 def test_a_certificate_is_loaded(tmp_path, monkeypatch, has_proc, has_files_in_memory):
     if not has_files_in_memory:
-        monkeypatch.delattr(os, "memfd_create")
+        monkeypatch.delattr(os, "memfd_create", raising=False)
     authority = make_authority("acme", datetime.now(UTC))
     pair = issue(authority, "alpha", "alpha", datetime.now(UTC))
     files = {"ca": authority.cert, "cert": pair.cert, "key": pair.key}
