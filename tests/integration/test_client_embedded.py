@@ -284,7 +284,7 @@ def test_the_loop_of_a_program_s_window_is_its_own(pool, monkeypatch):
 
 
 # A connection cannot be closed once its event loop has ended.
-@pytest.mark.filterwarnings("ignore:unclosed (transport|<socket):ResourceWarning")
+@pytest.mark.filterwarnings("ignore:(unclosed|loop is closed):ResourceWarning")
 def test_an_async_client_goes_along_to_the_next_loop(pool, clock):
     client, told = AsyncClient(pool.urls, clock=clock), []
 

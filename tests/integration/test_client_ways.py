@@ -120,7 +120,7 @@ def test_a_program_is_warned_while_its_seat_is_still_valid(pool, clock):
         seat.checkin()
 
 
-@pytest.mark.filterwarnings("ignore:unclosed (transport|<socket):ResourceWarning")
+@pytest.mark.filterwarnings("ignore:(unclosed|loop is closed):ResourceWarning")
 def test_an_async_client_that_nobody_closed_says_so(pool):
     async def take():
         await AsyncClient(pool.urls).checkout("cad")
