@@ -26,6 +26,9 @@ Topic = Literal[
 ]
 """The topics of trouble, and from `full` on those of advice."""
 
+Severity = Literal["info", "warning", "critical"]
+"""`info` is planned work or advice: it is shown, but it is not an alert."""
+
 _Contact = Annotated[str, Meta(max_length=MAX_CONTACT)]
 _Feature = Annotated[str, Meta(min_length=1, max_length=128)]
 _Address = Annotated[str, Meta(max_length=254, pattern=MAIL_ADDRESS)]
@@ -50,11 +53,19 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 class Concern(Struct, frozen=True):
-    """A line of trouble or advice, its topic, and the server or feature that it is `about`."""
+    """An alert or a piece of advice. Programs use its `code` and `params`; people read `text`.
+
+    `about` is its subject, a server or a feature, and `fix` the command that resolves it. A server
+    of an earlier release sends no `code`.
+    """
 
     text: str
     topic: str
     about: str = ""
+    code: str = ""
+    severity: Severity = "warning"
+    params: dict[str, str | int | float] = {}
+    fix: str = ""
 
 
 class SettingChanges(Struct):

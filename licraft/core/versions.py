@@ -12,7 +12,7 @@ written that it could not read.
 
 from __future__ import annotations
 
-KNOWN = 3
+KNOWN = 4
 """The newest version that this licraft can read; it reads all older ones too."""
 
 
