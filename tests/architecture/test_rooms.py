@@ -34,7 +34,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "proof_texts": (),
     "wire": ("core.outcomes", "pool_bodies", "proof_texts"),
     "bookings": ("wire",),
-    "monitoring": ("wire",),
+    "monitoring": ("pool_bodies", "texts", "wire"),
     "offline": ("clock", "errors", "wire"),
     "reports": ("monitoring", "people"),
     "pytest_fixtures": (),

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, repeat
 
 from licraft.clock import iso
 from licraft.core.license import CodeStatus
 from licraft.core.state import ServerState, ServerStatus
+from licraft.monitoring.legacy_alerts import parse
 from licraft.pool_bodies import Concern, Topic
 from licraft.server.administration.advice import concern_of
 from licraft.server.administration.audit_log import AuditLog
@@ -62,15 +63,20 @@ class Trouble:
         self._advice = advice
         self.notices = Notices(here, events, self.lines, self.advice, self._of_being_cut_off)
         self._certificates: dict[str, float] = {}
-        self._files: list[str] = []
+        self._files: Sequence[Concern | str] = []
         self._tokens: list[str] = []
+        self._sources: list[Callable[[], Iterable[Concern]]] = []
+
+    def add_source(self, source: Callable[[], Iterable[Concern]]) -> None:
+        """Add a function that returns current alerts of this server; its peers learn of them."""
+        self._sources.append(source)
 
     def note_certificate(self, what: str, ends_s: float | None) -> None:
         """Note when a certificate that this server uses expires, in seconds since 1970."""
         if ends_s is not None:
             self._certificates[what] = ends_s
 
-    def note_files(self, found: list[str]) -> None:
+    def note_files(self, found: Sequence[Concern | str]) -> None:
         """Replace the list of faults in the files that this server's configuration names."""
         self._files = found
 
@@ -102,7 +108,7 @@ class Trouble:
                 )
             ),
         ]
-        return list({line.text: line for line in found}.values())
+        return [*{c.text: c if c.code else parse(c.text, c.about) for c in found}.values()]
 
     def advice(self) -> list[Concern]:
         """The advice on seats that lacked, one line for each topic, and on a restored pool."""
@@ -114,7 +120,7 @@ class Trouble:
                 " that were taken offline later may be used beyond the license until their end"
             )
             found.append(Concern(line, "seats"))
-        return found
+        return [parse(line.text) for line in found]
 
     def own(self) -> OwnTrouble:
         """The trouble of this server that the others cannot see."""
@@ -344,6 +350,8 @@ class Trouble:
     def _of_files(self) -> Iterator[Concern]:
         """Files of this server that are missing or faulty, or that it cannot write."""
         me = self._here.name
+        for source in self._sources:
+            yield from source()
         for line in (
             *self._keeper.trouble,
             *self._audit_log.trouble,
@@ -351,6 +359,9 @@ class Trouble:
             *([_NOT_TOLD] if self.notices.faults else []),
             *self._files,
         ):
+            if isinstance(line, Concern):
+                yield line
+                continue
             text = line if f"{me}'s" in line else f"server {me}: {line}"
             yield Concern(text, "notices" if line == _NOT_TOLD else "files", me)
 

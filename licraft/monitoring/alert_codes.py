@@ -1,0 +1,109 @@
+"""The closed table of alert codes. `docs/trouble.rst` lists the same codes for operators."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from licraft.pool_bodies import Severity, Topic
+
+
+@dataclass(frozen=True, slots=True)
+class AlertType:
+    """What all alerts with one code have in common."""
+
+    topic: Topic
+    severity: Severity
+    fix: str = ""
+    """The command that resolves the alert; `{about}` and `{PARAMETER}` are filled in."""
+    identity: tuple[str, ...] = ()
+    """The parameters that tell two alerts with the same code and subject apart."""
+    local: bool = False
+    """Only the server that is its subject can tell whether it still applies."""
+    grouped: bool = False
+    """It lists several `features`. Its subject is the first one and not part of its identity."""
+    advice: bool = False
+    admin_only: bool = False
+    """It would help an attacker, so only administrators may read it."""
+
+
+_RELOAD = "systemctl reload licraft"
+_INSTALL = "licraft license install FILE"
+_RENEW = "licraft renew"
+
+CODES: dict[str, AlertType] = {
+    # The state of a server
+    "server_down": AlertType("servers", "critical", "systemctl start licraft", local=True),
+    "server_no_quorum": AlertType("servers", "critical", local=True),
+    "server_refused": AlertType("servers", "critical", local=True),
+    "server_unhealthy": AlertType("servers", "critical", local=True),
+    "server_unreachable": AlertType("servers", "warning", local=True),
+    "server_starting": AlertType("servers", "warning", local=True),
+    "server_recovering": AlertType("servers", "warning", local=True),
+    "server_draining": AlertType("servers", "info", "licraft server undrain {about}", local=True),
+    "server_stopping": AlertType("servers", "info", local=True),
+    "server_joining": AlertType("servers", "info", local=True),
+    "server_removing": AlertType("servers", "info", local=True),
+    "server_removed": AlertType("servers", "info", "systemctl disable --now licraft", local=True),
+    # The state of the pool
+    "quorum_lost": AlertType("servers", "critical", "systemctl start licraft", local=True),
+    "no_leader": AlertType("servers", "critical"),
+    "leader_changing": AlertType("servers", "info"),
+    "pool_unreachable": AlertType("servers", "critical"),
+    "restore_pending": AlertType("licenses", "info", "licraft pool restore FILE"),
+    # A server's configuration, files and disk
+    "url_mismatch": AlertType("files", "warning", local=True),
+    "setting_mismatch": AlertType("files", "warning", identity=("setting",), local=True),
+    "port_mismatch": AlertType("files", "warning", local=True),
+    "expiry_grace_short": AlertType("files", "warning", local=True),
+    "reload_failed": AlertType("files", "warning", _RELOAD, ("step",), local=True),
+    "data_dir_copied": AlertType("files", "warning", local=True),
+    "secret_readable": AlertType(
+        "files", "warning", "chmod o-rwx {path}", ("setting",), local=True, admin_only=True
+    ),
+    "token_guessable": AlertType(
+        "files", "critical", identity=("path", "line"), local=True, admin_only=True
+    ),
+    "tokens_differ": AlertType("files", "warning", "licraft deploy"),
+    "disk_slow": AlertType("files", "warning", local=True),
+    "audit_unwritable": AlertType("files", "warning", local=True),
+    "audit_unreadable": AlertType("files", "warning", local=True),
+    "audit_altered": AlertType("files", "warning", "licraft audit verify {path}", local=True),
+    "audit_damaged": AlertType("files", "warning", "licraft audit verify {path}", local=True),
+    "usage_log_unwritable": AlertType("files", "warning", local=True),
+    "usage_log_unreadable": AlertType("files", "warning", local=True),
+    "license_copy_unwritable": AlertType("files", "warning", local=True),
+    "license_file_rejected": AlertType("files", "warning", _RELOAD, ("path",), local=True),
+    "vendor_key_missing": AlertType("files", "critical", _RELOAD, local=True),
+    # Certificates, clocks and notifications
+    "certificate_expiry": AlertType(
+        "certificates", "warning", _RENEW, ("certificate",), local=True
+    ),
+    "ca_expiry": AlertType("certificates", "warning", _RENEW),
+    "client_ca_expiry": AlertType(
+        "certificates", "warning", "licraft pool set --old-ca-expires none", ("day",)
+    ),
+    "pool_clock_ahead": AlertType("clocks", "warning", "licraft license set-clock", local=True),
+    "pool_clock_behind": AlertType("clocks", "warning", local=True),
+    "channel_failing": AlertType("notices", "warning", "licraft notify"),
+    "recipient_refused": AlertType("notices", "warning"),
+    "notifications_failing": AlertType("notices", "warning", "licraft notify", local=True),
+    # Licenses, seats and the policy
+    "no_license": AlertType("licenses", "critical", _INSTALL),
+    "license_expiry": AlertType("licenses", "warning", _INSTALL, ("day",), grouped=True),
+    "license_invalid": AlertType("licenses", "warning", "", ("status", "starts"), grouped=True),
+    "license_conflict": AlertType("licenses", "warning", "licraft license diff", local=True),
+    "seats_unbound": AlertType("licenses", "warning", "licraft license request"),
+    "several_vendor_keys": AlertType("licenses", "warning"),
+    "seats_over": AlertType("seats", "warning", grouped=True),
+    "seats_written_off": AlertType("seats", "warning", identity=("holder", "until")),
+    "policy_problem": AlertType("policy", "warning", identity=("policy",)),
+    "policy_overbooked": AlertType("policy", "warning", grouped=True),
+    # Advice
+    "often_full": AlertType("full", "info", "licraft report usage", grouped=True, advice=True),
+    "denials_rising": AlertType("denials", "info", grouped=True, advice=True),
+    "overdraft_used": AlertType("overdraft", "info", grouped=True, advice=True),
+    "offline_shortage": AlertType("offline", "info", grouped=True, advice=True),
+    "pool_restored": AlertType("seats", "info", advice=True),
+    # A line from an earlier release that matches no other code
+    "other": AlertType("files", "warning", identity=("key",), local=True),
+}
