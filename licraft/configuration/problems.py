@@ -1,30 +1,22 @@
-"""The faults of a configuration, in words: `key.path: found X; expected Y`."""
+"""The problems of a configuration, in words: `key.path: found X; expected Y`.
+
+Every hint is derived from the model in `settings`, so a new key or section needs no change here.
+"""
 
 from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
-from pydantic import ValidationError
+from pydantic import ConfigDict, TypeAdapter, ValidationError
+from pydantic.fields import FieldInfo
 from pydantic_core import ErrorDetails
 
 from licraft.configuration.addresses import is_loopback, is_wildcard
-from licraft.configuration.settings import (
-    MAX_SERVERS,
-    TOKENS,
-    Api,
-    Borrowing,
-    Log,
-    PeerTls,
-    Section,
-    ServerEntry,
-    Settings,
-    Tls,
-    TokenFiles,
-)
+from licraft.configuration.settings import Section, ServerEntry, Settings
 from licraft.values import shown_duration, url
 
 LEASES_PER_TTL = 4
@@ -34,42 +26,11 @@ _DECIMAL_COMMA = re.compile(r"\d+,\d+")
 _LEAST_GRACE_S = 600.0
 """A shorter time is probably a number of days without its unit."""
 
-_SECTIONS: dict[str, type[Section]] = {
-    "api": Api,
-    "tls": Tls,
-    "peer_tls": PeerTls,
-    "servers": ServerEntry,
-    "tokens": TokenFiles,
-    "borrowing": Borrowing,
-    "log": Log,
-}
-_MISSING = {
-    "pool": "the pool's name",
-    "server": "this server's name, one of `servers`",
-    "data_dir": "a directory for this server alone",
-    "api": "{listen: HOST:PORT} (in `servers`: a URL)",
-    "listen": "HOST:PORT",
-    "servers": "the list of the pool's servers, in leader priority order",
-    "tokens": TOKENS,
-    "admin": "the file of the administrators' token",
-    "client": "the file of the clients' token",
-    "name": "the server's name",
-    "peer": "HOST:PORT that the other servers can reach",
-    "ca": "a PEM file",
-    "cert": "a PEM file",
-    "key": "a PEM file",
-}
-"""The expected value of each required key, for the message that it is missing."""
-
-_STAND_IN: dict[str, Any] = {
-    "pool": "x",
-    "server": "x",
-    "data_dir": "x",
-    "api": {"listen": "127.0.0.1:1"},
-    "servers": [{"name": "x", "api": "http://127.0.0.1:1", "peer": "127.0.0.1:2"}],
-    "tokens": "none",
-}
-"""Values for required keys that are missing or faulty, so that the other keys can be compared."""
+_SENSITIVE_KEY = re.compile("notify|token|secret|password|^key$")
+"""Values at or below these keys are never quoted: they may be passwords, tokens or webhook URLs."""
+_SENSITIVE_TEXT = re.compile(r"@|://[^/]*/.|\?|\n|[\w+/=-]{32}")
+"""Text that is not quoted under any key: a URL with credentials or a path, a token or a key."""
+_PLAIN_KEY = re.compile(r"[\w .-]{0,24}(?![\w.-])")
 
 
 def examine(
@@ -80,19 +41,22 @@ def examine(
     `origin` has the environment variable that set a key, for the messages.
     """
     context = {"folder": folder}
-    faults: list[ErrorDetails] = []
     try:
         settings = Settings.model_validate(document, context=context)
-    except ValidationError as fault:
-        faults = fault.errors(include_url=False)
-        faulty = {details["loc"][0] for details in faults}
-        sound = {key: value for key, value in document.items() if key not in faulty}
-        settings = Settings.model_validate(_STAND_IN | sound, context=context)
-    problems = [_problem(fault, origin) for fault in faults]
-    # Keys contradict each other only if all of them are as the user wrote them.
-    wrong = {str(fault["loc"][0]) for fault in faults}
-    problems += [text for keys, text in _contradictions(settings) if not keys & wrong]
-    return settings, problems
+    except ValidationError as error:
+        errors = error.errors(include_url=False)
+    else:
+        return settings, list(_contradictions(settings, lambda *_: True))
+    # Keys contradict each other only if each of them is valid by itself.
+    invalid = {details["loc"][0] for details in errors if details["loc"]}
+    values = {
+        name: _adapter(field).validate_python(document[key], context=context)
+        for name, field in Settings.model_fields.items()
+        if (key := field.alias or name) in document and key not in invalid
+    }
+    settings = Settings.model_construct(**values)
+    contradictions = _contradictions(settings, lambda *keys: invalid.isdisjoint(keys))
+    return settings, [*(_problem(details, origin) for details in errors), *contradictions]
 
 
 def warnings(settings: Settings) -> Iterator[str]:
@@ -112,34 +76,51 @@ def warnings(settings: Settings) -> Iterator[str]:
         )
 
 
-def _problem(fault: ErrorDetails, origin: Mapping[tuple[str, ...], str]) -> str:
-    path = tuple(str(part) for part in fault["loc"])
-    where = ".".join(path) + (f" ({origin[path]})" if path in origin else "")
-    return f"{where}: found {_found(fault)}; expected {_expected(fault)}"
+def _problem(error: ErrorDetails, origin: Mapping[tuple[str, ...], str]) -> str:
+    path = tuple(str(part) for part in error["loc"])
+    where = ".".join(map(_shown_key, path)) + (f" ({origin[path]})" if path in origin else "")
+    return f"{where}: found {_found(error)}; expected {_expected(error)}"
 
 
-def _found(fault: ErrorDetails) -> str:
-    if fault["type"] == "missing" or fault["input"] is None:
-        return "nothing"
-    if fault["type"] == "extra_forbidden":
+def _shown_key(key: str) -> str:
+    """A key up to its first odd character: YAML takes `{url:https://...}` for one long key."""
+    plain = match[0] if (match := _PLAIN_KEY.match(key)) else ""
+    return key if plain == key else f"{plain}..."
+
+
+def _is_sensitive(error: ErrorDetails) -> bool:
+    given = error["input"]
+    return any(_SENSITIVE_KEY.search(str(key)) for key in error["loc"]) or (
+        isinstance(given, str) and _SENSITIVE_TEXT.search(given) is not None
+    )
+
+
+def _found(error: ErrorDetails) -> str:
+    given = error["input"]
+    if error["type"] == "extra_forbidden":
         return "an unknown key"
-    if fault["type"] in ("too_short", "too_long"):
-        return f"{len(fault['input'])} entries"
-    if fault["loc"][0] == "tokens" and isinstance(fault["input"], str):
-        return "text"  # It may be the token itself, which must not get into a log.
-    text = repr(fault["input"])
+    if error["type"] == "missing" or given is None:
+        return "nothing"
+    if isinstance(given, list):
+        return f"{len(given)} entries" if error["type"].startswith("too_") else "a list"
+    if isinstance(given, dict):
+        return "keys below it"
+    if not isinstance(given, bool) and _is_sensitive(error):
+        return "text" if isinstance(given, str) else "a number"
+    text = repr(given)
     return text if len(text) <= 60 else f"{text[:60]}..."
 
 
-def _expected(fault: ErrorDetails) -> str:
-    context, path, given = fault.get("ctx", {}), fault["loc"], fault["input"]
-    if isinstance(given, str) and _DECIMAL_COMMA.fullmatch(given.strip()):
+def _expected(error: ErrorDetails) -> str:
+    context, path, given = error.get("ctx", {}), error["loc"], error["input"]
+    is_decimal = isinstance(given, str) and _DECIMAL_COMMA.fullmatch(given.strip())
+    if is_decimal and error["type"] != "extra_forbidden" and not _is_sensitive(error):
         return f"a point in the number: {given.strip().replace(',', '.')}"
-    match fault["type"]:
+    match error["type"]:
         case "missing":
-            return _MISSING[str(path[-1])]
+            return _expected_for_missing(path)
         case "extra_forbidden":
-            known = _keys_of(path[:-1])
+            known = list(_fields_at(path[:-1]))
             near = difflib.get_close_matches(str(path[-1]), known, n=1)
             return f"`{near[0]}`?" if near else f"only {', '.join(known)}"
         case "value_error":
@@ -149,78 +130,113 @@ def _expected(fault: ErrorDetails) -> str:
         case "invalid_key":
             return "keys of text (a number has a point, as in 0.8)"
         case "model_type":
-            return f"keys below it: {', '.join(_keys_of(path))}"
+            return f"keys below it: {', '.join(_fields_at(path))}"
         case "too_short" | "too_long":
-            return f"1 to {context.get('max_length', MAX_SERVERS)}"
+            return _expected_length(path) or error["msg"]
         case "bool_type":
             return "true or false"
+        case "string_type":
+            return "text (in quotes if YAML takes it for a number)"
         case "list_type":
-            return "a list"
+            keys = ", ".join(_fields_at(path))
+            return f"a list of entries with the keys {keys}" if keys else "a list"
         case _:
-            return fault["msg"].removeprefix("Input should be ")
+            return error["msg"].removeprefix("Input should be ")
 
 
-def _keys_of(path: tuple[int | str, ...]) -> list[str]:
-    """The keys of the section at `path`, as the file has them."""
-    names = [part for part in path if isinstance(part, str)]
-    section = _SECTIONS[names[-1]] if names else Settings
-    return [field.alias or name for name, field in section.model_fields.items()]
+def _expected_for_missing(path: tuple[int | str, ...]) -> str:
+    """The description of a required key, or else what its validator says about an empty value."""
+    field = _fields_at(path[:-1]).get(str(path[-1]), FieldInfo())
+    if field.description:
+        return field.description
+    try:
+        _adapter(field).validate_python(None)
+    except ValidationError as error:
+        return _expected({**error.errors()[0], "loc": path})
+    return "a value"
 
 
-def _contradictions(settings: Settings) -> Iterator[tuple[set[str], str]]:
-    """Keys that are right by themselves and wrong together, with the problem."""
-    listen, tokens = settings.api.listen, settings.tokens
-    if settings.ttl_s < LEASES_PER_TTL * settings.lease_s:
+def _expected_length(path: Sequence[int | str]) -> str:
+    """The number of entries that a list may have; empty if the model has no upper bound."""
+    bounds = _fields_at(path[:-1]).get(str(path[-1]), FieldInfo()).metadata
+    least = max((getattr(bound, "min_length", 0) for bound in bounds), default=0)
+    most = max((getattr(bound, "max_length", 0) for bound in bounds), default=0)
+    return f"{least} to {most}" if most else ""
+
+
+def _fields_at(path: Sequence[int | str]) -> dict[str, FieldInfo]:
+    """The fields of the section at `path`, by their keys in the file; empty if it is no section."""
+    fields = _fields_of(Settings)
+    for key in path:
+        if isinstance(key, str) and key in fields:  # Other parts are places in lists and unions.
+            fields = _fields_of(fields[key].annotation)
+    return fields
+
+
+def _fields_of(kind: Any) -> dict[str, FieldInfo]:
+    """The fields of a section, which may be optional or the entry of a list."""
+    if isinstance(kind, type) and issubclass(kind, Section):
+        return {field.alias or name: field for name, field in kind.model_fields.items()}
+    return next(filter(None, map(_fields_of, get_args(kind))), {})
+
+
+def _adapter(field: FieldInfo) -> TypeAdapter[Any]:
+    """Validates the value of one key."""
+    kind = field.rebuild_annotation() or Any
+    is_section = isinstance(field.annotation, type) and issubclass(field.annotation, Section)
+    return TypeAdapter(kind, config=None if is_section else ConfigDict(strict=True))
+
+
+def _contradictions(settings: Settings, valid: Callable[..., bool]) -> Iterator[str]:
+    """Keys that are right by themselves and wrong together; only `valid` keys are looked at."""
+    if valid("ttl", "lease") and settings.ttl_s < LEASES_PER_TTL * settings.lease_s:
         yield (
-            {"ttl", "lease"},
             f"ttl: found {settings.ttl_s:g} seconds; expected at least {LEASES_PER_TTL} * lease ="
-            f" {LEASES_PER_TTL * settings.lease_s:g} seconds",
+            f" {LEASES_PER_TTL * settings.lease_s:g} seconds"
         )
-    if tokens is None and not is_loopback(listen.host):
+    if valid("tokens", "api") and not (settings.tokens or is_loopback(settings.api.listen.host)):
         yield (
-            {"tokens", "api"},
             "tokens: found none; expected {admin: FILE, client: FILE}, since api.listen is"
-            f" {listen}, which is not loopback",
+            f" {settings.api.listen}, which is not loopback"
         )
-    if tokens is not None and tokens.admin == tokens.client:
+    if valid("tokens") and settings.tokens and settings.tokens.admin == settings.tokens.client:
         yield (
-            {"tokens"},
             "tokens.client: found the administrators' file; expected another one, since with it"
-            " every client is an administrator",
+            " every client is an administrator"
         )
-    for text in _repetitions(settings.servers):
-        yield {"servers"}, text
+    if valid("servers"):
+        yield from _repetitions(settings.servers)
+    if not valid("server", "servers"):
+        return
     names = [entry.name for entry in settings.servers]
-    if settings.server in names:
-        yield from _contradictions_of_own_entry(settings, names.index(settings.server))
-    else:
-        yield (
-            {"server", "servers"},
-            f"server: found {settings.server!r}; expected one of `servers`: {', '.join(names)}",
-        )
+    if settings.server not in names:
+        yield f"server: found {settings.server!r}; expected one of `servers`: {', '.join(names)}"
+    elif valid("api"):
+        yield from _contradictions_of_own_entry(settings, names.index(settings.server), valid)
 
 
-def _contradictions_of_own_entry(settings: Settings, number: int) -> Iterator[tuple[set[str], str]]:
+def _contradictions_of_own_entry(
+    settings: Settings, number: int, valid: Callable[..., bool]
+) -> Iterator[str]:
     api, peer = settings.api, settings.peer_address
     if api.tls and settings.own.api.startswith("http:"):
         yield (
-            {"api", "servers", "server"},
             f"servers.{number}.api: found {settings.own.api}; expected https://, since api.tls is"
-            " set",
+            " set"
         )
-    keys = {"peer_listen", "peer_tls", "api", "servers", "server"}
+    if not valid("peer_listen", "peer_tls"):
+        return
     if settings.peer_tls is None and not is_loopback(peer.host):
         yield (
-            keys,
             "peer_tls: found nothing; expected {ca: FILE, cert: FILE, key: FILE}, since peers are"
-            f" accepted on {peer}, which is not loopback",
+            f" accepted on {peer}, which is not loopback"
         )
     same_host = (
         peer.host == api.listen.host or is_wildcard(peer.host) or is_wildcard(api.listen.host)
     )
     if peer.port == api.listen.port and same_host:
         key = "peer_listen" if settings.peer_listen else "api.listen"
-        yield keys, f"{key}: found port {peer.port}; expected different ports for API and peers"
+        yield f"{key}: found port {peer.port}; expected different ports for API and peers"
 
 
 def _repetitions(servers: list[ServerEntry]) -> Iterator[str]:

@@ -201,7 +201,7 @@ def test_durations(written, seconds):
             {"api": {"listen": "127.0.0.1:7700", "proxies": ["nginx"]}},
             "found 'nginx'; expected an address or a network, such as 10.0.0.5 or 10.1.0.0/16",
         ),
-        ({"api": {}}, "api.listen: found nothing; expected HOST:PORT"),
+        ({"api": {}}, "api.listen: found nothing; expected host:port"),
         ({"api": "127.0.0.1:7700"}, "expected keys below it: listen, tls"),
         ({"api": {"listen": "127.0.0.1:7700", "tls": {"cert": "a"}}}, "api.tls.key: found nothing"),
         ({"servers": []}, "servers: found 0 entries; expected 1 to 9"),
@@ -234,11 +234,11 @@ def test_durations(written, seconds):
         ({"borrowing": {"threshold": 1.01}}, "borrowing.threshold: found 1.01"),
         (
             {"notify": {"mail": {"to": ["ann"], "from": "pool@example.com"}}},
-            "notify.mail.to.0: found 'ann'; expected a mail address",
+            "notify.mail.to.0: found text; expected a mail address",
         ),
         (
             {"notify": {"webhook": {"url": "chat.example.com"}}},
-            "notify.webhook.url: found 'chat.example.com'; expected a URL",
+            "notify.webhook.url: found text; expected a URL",
         ),
         ({"expiry_grace": "91d"}, "expiry_grace: found '91d'; expected a duration"),
         ({"leader_handback": 1}, "leader_handback: found 1; expected true or false"),
