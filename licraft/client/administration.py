@@ -229,13 +229,14 @@ class AsyncPoolCalls(ABC):
         return await self._change("PUT", "/v1/policy", PolicyInstalled, PolicyRequest(text, anyway))
 
     async def saved(self) -> SavedPool:
-        """The state from which a new pool goes on if this one is lost; its license is not in it."""
+        """The pool's state for a backup, without its license and policy."""
         return await self._request("GET", "/v1/saved", SavedPool)
 
     async def restore(self, saved: SavedPool) -> None:
-        """Have a pool without a license go on from the `saved` state of a lost one.
+        """Restore the `saved` state of a lost pool into a pool that has no license.
 
-        Then install the license. Safe to repeat. Raises InvalidRequest if the pool has a license.
+        Wait for the lost pool's `ttl`, then install the license. Idempotent. Raises InvalidRequest
+        if the pool has a license.
         """
         await self._change("PUT", "/v1/saved", type(None), saved)
 

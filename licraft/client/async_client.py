@@ -354,6 +354,8 @@ class AsyncClient(AsyncOfflineCalls):
         A change goes to another server only if the first one has certainly not made it.
         """
         self._check_open()
+        is_backup = path == "/v1/saved"  # It takes long for a large pool.
+        timeout_s = self._read_timeout_s * (60 if is_backup else 3 if changes else 1)
 
         def send(url: str, gate: Gate) -> Coroutine[Any, Any, Answer | NoAnswer]:
             return self._transport.ask(
@@ -361,7 +363,7 @@ class AsyncClient(AsyncOfflineCalls):
                 url,
                 path,
                 content,
-                read_timeout_s=self._read_timeout_s * (3 if changes else 1),
+                read_timeout_s=timeout_s,
                 repeat=not changes,
                 content_type=content_type,
                 user=f"{self.info.user}@{self.info.host}" if changes else "",
@@ -384,7 +386,7 @@ class AsyncClient(AsyncOfflineCalls):
                 raise type(error)(f"{error}; the change may or may not be made", "outcome_unknown")
             return None
 
-        pause_s = None if changes else HANG_S
+        pause_s = None if changes or is_backup else HANG_S
         found = await self._contact.ask_each(walk, send, heard, refusals, pause_s)
         if found is None:
             raise unavailable(refusals)

@@ -10,6 +10,9 @@ from collections.abc import Awaitable, Callable, Sequence
 import h11
 
 MAX_ANSWER_BYTES = 16 * 1024 * 1024
+_MAX_LIST_BYTES = 1024 * 1024 * 1024
+_LISTS = (b"/v1/saved", b"/v1/offline", b"/v1/bookings")
+"""These responses have an entry for each of up to 100,000 offline seats or bookings."""
 _READ_BYTES = 64 * 1024
 
 Take = Callable[[bytes], Awaitable[None]]
@@ -49,6 +52,8 @@ class Connection:
         and not for the whole answer. Raises Broken, Late or Unusable.
         """
         loop = asyncio.get_running_loop()
+        is_list = request.method == b"GET" and request.target.partition(b"?")[0] in _LISTS
+        max_bytes = _MAX_LIST_BYTES if is_list else MAX_ANSWER_BYTES
         timer = loop.call_later(within_s, self._give_up)
         try:
             self._send(request, content)
@@ -72,8 +77,8 @@ class Connection:
                         await take(bytes(event.data))
                         continue
                     body += event.data
-                    if len(body) > MAX_ANSWER_BYTES:
-                        raise Unusable(f"answered with more than {MAX_ANSWER_BYTES} bytes")
+                    if len(body) > max_bytes:
+                        raise Unusable(f"answered with more than {max_bytes} bytes")
                 elif isinstance(event, h11.EndOfMessage):
                     self._end_exchange()
                     return status, bytes(body)

@@ -143,6 +143,7 @@ class ServerUp(Command):
     threshold: float
     nonce: str
     knows: int = 1
+    real_s: int = field(default=0, metadata=since(4))
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,7 +151,7 @@ class RenewLease(Command):
     """Renew a server's lease, and report its seats in use and the time.
 
     `wall_s` is the time that the server believes, in seconds since 1970 on the scale of
-    `PoolState.clock_s`.
+    `PoolState.clock_s`. `real_s` is its wall clock, believed or not.
     """
 
     server: str
@@ -158,6 +159,7 @@ class RenewLease(Command):
     serial: int
     in_use: dict[str, int]
     wall_s: int
+    real_s: int = field(default=0, metadata=since(4))
 
 
 @dataclass(frozen=True, slots=True)

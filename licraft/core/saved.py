@@ -1,26 +1,26 @@
-"""The part of a pool's state that outlives the loss of all its servers.
+"""The part of a pool's state that goes into a backup.
 
 It has the settings of each feature, and the seats that the pool itself keeps: a machine may use
-these though no server is left. The license file and the policy are texts of their own, and
-installed as always.
+these even when no server is left. The license file and the policy are separate texts, which a
+restore installs in the usual way. `core.saved_parts` splits a large state into parts.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from licraft.core.kept import MAX_KEPT, KeptFor, booked_id, idle_seats, is_step
+from licraft.core.kept import MAX_KEPT, Booking, Kept, KeptFor, booked_id, idle_seats, is_step
 from licraft.core.rights import Rights
 from licraft.core.state import PoolState, ServerState
 from licraft.core.table import AllocationTable, FeatureSeats
 
 
 def saved_part(state: PoolState) -> PoolState:
-    """Copy the part from which a new pool can go on: no secret, and no seat at a server.
+    """Copy what a restore needs: no key or access token, and no seat at a server.
 
     The steps of jobs have lost their seats with the servers: these are idle in their bookings.
     """
-    kept = {id: replace(each, lent={}) for id, each in state.kept.items()}
+    kept = {id: _without_steps(each) for id, each in state.kept.items()}
     away, rights = idle_seats(kept), Rights()
     for id, right in state.rights.held.items():
         if id in kept and (right.version is not None or right.proved):
@@ -31,13 +31,14 @@ def saved_part(state: PoolState) -> PoolState:
         ttl_s=state.ttl_s,
         drift=state.drift,
         servers={s.name: ServerState(s.name, s.api, s.peer) for s in state.servers.values()},
-        table=AllocationTable({name: _settings(seats, away[name]) for name, seats in features}),
+        table=AllocationTable({name: settings_of(seats, away[name]) for name, seats in features}),
         clock_s=state.clock_s,
         version=state.version,
         audit=state.audit,
         pool_key=state.pool_key,
         taken_off_s=state.taken_off_s,
         jumps=state.jumps,
+        restored=state.restored,
         shown_as=state.shown_as,
         ttl_index=state.ttl_index,
         former_ttl_s=state.former_ttl_s,
@@ -49,13 +50,30 @@ def saved_part(state: PoolState) -> PoolState:
         rights=rights,
         kept=kept,
         bookings={
-            job: replace(booking, features=dict(booking.features))
-            for job, booking in state.bookings.items()
+            job: Booking(dict(b.features), b.client, b.from_s, b.lasts_s, b.until_s, b.index)
+            for job, b in state.bookings.items()
         },
     )
 
 
-def _settings(seats: FeatureSeats, away: int) -> FeatureSeats:
+def _without_steps(kept: Kept) -> Kept:
+    # The server pauses for up to 100,000 of these, and `replace` is five times slower.
+    return Kept(
+        kept.purpose,
+        kept.feature,
+        kept.count,
+        kept.client,
+        kept.until_s,
+        kept.free_s,
+        kept.about,
+        kept.group,
+        {},
+        kept.written_off,
+        kept.since_s,
+    )
+
+
+def settings_of(seats: FeatureSeats, away: int) -> FeatureSeats:
     """The settings of a feature of which only the seats are in service that are away."""
     own = seats.own_target
     return FeatureSeats(

@@ -30,11 +30,30 @@ class InstallPolicy(Command):
 
 @dataclass(frozen=True, slots=True)
 class RestorePool(Command):
-    """Go on from the saved state of a pool that is lost (see `core.saved`)."""
+    """Restore the saved state of a lost pool (see `core.saved`); `saved_s` is when it was saved.
+
+    A state that is too large for one command is completed by `parts` commands `RestorePart`.
+    """
 
     SINCE: ClassVar[int] = 3
 
     saved: PoolState
+    saved_s: int | None = field(default=None, metadata=since(4))
+    parts: int | None = field(default=None, metadata=since(4))
+
+
+@dataclass(frozen=True, slots=True)
+class RestorePart(Command):
+    """Add the next part to the restore that began at the log index `index`.
+
+    `left` is the number of parts that follow this one.
+    """
+
+    SINCE: ClassVar[int] = 4
+
+    index: int
+    left: int
+    part: PoolState
 
 
 @dataclass(frozen=True, slots=True)

@@ -78,6 +78,8 @@ class ServerState:
     """Whether an administrator wants it empty, also while it is down."""
     license_conflict: str = ""
     """The SHA-256 of a license file it has under the pool's number, with other content."""
+    real_s: int = field(default=0, metadata=since(4))
+    """Its wall clock as last reported, even if the pool clock distrusts it; 0 if unknown."""
 
     @property
     def votes(self) -> bool:
@@ -175,6 +177,15 @@ class PoolState:
     """The topics of trouble and advice on which no notices are sent."""
     mail_to: tuple[str, ...] = field(default=(), metadata=since(3))
     """The addresses that get notices by mail, beside those in the leader's configuration."""
+    restore_index: int = field(default=0, metadata=since(4))
+    """The log index at which the latest restore began."""
+    restore_parts: int = field(default=0, metadata=since(4))
+    """How many parts of that restore are missing. No license is accepted until all are in."""
+
+    @property
+    def awaits_restore(self) -> bool:
+        """Whether a restore has begun and has not installed its license yet."""
+        return any(self.restored) and not self.license.sequence
 
     @property
     def relied_s(self) -> float:
@@ -190,6 +201,15 @@ class PoolState:
     def time_s(self) -> int:
         """The time by the pool clock, in seconds since 1970."""
         return self.clock_s - self.taken_off_s
+
+    @property
+    def real_time_s(self) -> int:
+        """The median of the servers' wall clocks. It dates records, and decides nothing.
+
+        After an outage the pool clock lags behind it for hours.
+        """
+        times = sorted(s.real_s for s in self.servers.values() if s.acts and s.real_s > 0)
+        return times[(len(times) - 1) // 2] if times else self.time_s
 
     @property
     def pool_day(self) -> date:

@@ -31,6 +31,7 @@ from licraft.replication.engine import Engine
 from licraft.server.administration.administrators import Administrators
 from licraft.server.administration.asks import Asks, Heartbeat
 from licraft.server.administration.audit_log import AuditLog
+from licraft.server.administration.backups import Backups
 from licraft.server.administration.changes import Changes
 from licraft.server.administration.checks import Checks
 from licraft.server.administration.followed_features import FollowedFeatures
@@ -322,7 +323,6 @@ class LicenseServer:
         self.license = views.license
         self.policy = views.policy
         self.audit = views.audit
-        self.saved = views.saved
         self.watch = watching.watch
         self.asks = Asks(here, grants, reports, events)
         self.latest_denials = denials.latest
@@ -346,7 +346,8 @@ class LicenseServer:
         self.preview_policy = PolicyTrials(here, views).preview
         self.install_policy = changes.install_policy
         self.restore_usage = self._earlier_usage.restore
-        self.restore = changes.restore
+        backups = Backups(here, changes)
+        self.saved, self.restore = backups.save, backups.restore
         self.saved_settings = SavedSettings(here, changes)
         self.services = Services(here, lease, changes)
         self.add_code = changes.add_code

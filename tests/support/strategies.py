@@ -65,6 +65,7 @@ from licraft.core.site_commands import (
     PlanBooking,
     Redistribute,
     RemoveAdministrator,
+    RestorePart,
     RestorePool,
     ReturnBooked,
     ServeFirst,
@@ -188,6 +189,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     SetDistribution: st.builds(SetDistribution, texts, pairs),
     SetClock: st.builds(SetClock, integers),
     InstallPolicy: st.builds(InstallPolicy, st.builds(PolicyFile, integers, texts), st.booleans()),
+    RestorePart: st.builds(RestorePart, integers, integers, st.builds(PoolState, texts)),
     RestorePool: st.builds(RestorePool, st.builds(PoolState, texts, clock_s=integers)),
     SetPool: st.builds(
         SetPool,

@@ -26,6 +26,7 @@ from licraft.core.site_commands import (
     AddAdministrator,
     InstallPolicy,
     RemoveAdministrator,
+    RestorePool,
     SetPool,
     SignalServer,
 )
@@ -49,7 +50,7 @@ def record_change(state: PoolState, command: Audited, events: list[Event]) -> Ou
     record = AuditRecord(
         number=state.audit.count + 1,
         index=state.index,
-        time=_pool_time(state),
+        time=_iso(state.real_time_s),
         who=_clip(command.who, _MAX_WHO),
         where=_clip(command.where, _MAX_WHERE),
         what=_clip(_in_words(command.command)),
@@ -77,6 +78,8 @@ def note_signal(state: PoolState, command: SignalServer, events: list[Event]) ->
 
 def _in_words(command: Command) -> str:
     """A command's name in words, and its fields."""
+    if isinstance(command, RestorePool) and command.saved_s is not None:
+        return f"restore pool saved={command.saved.pool} of {_iso(command.saved_s)}"
     name = type(command).__name__
     words = "".join(f" {c.lower()}" if c.isupper() else c for c in name).strip()
     return " ".join([words, *_pairs(command)])
@@ -123,7 +126,11 @@ def _described(state: PoolState, command: Command) -> dict[str, str]:
 
 def _pool_time(state: PoolState) -> str:
     """The time by the pool clock, in UTC."""
-    time_s = max(0, min(state.time_s, LAST_SECOND))  # That of a saved state may be anything.
+    return _iso(state.time_s)
+
+
+def _iso(time_s: int) -> str:
+    time_s = max(0, min(time_s, LAST_SECOND))  # That of a saved state may be anything.
     return (_EPOCH + timedelta(seconds=time_s)).isoformat() + "Z"
 
 

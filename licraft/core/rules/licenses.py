@@ -21,6 +21,8 @@ from licraft.core.state import PoolState
 def install_license(state: PoolState, command: InstallLicense, events: list[Event]) -> Outcome:
     """Replace the license file by one with a greater sequence number."""
     old = state.license
+    if state.restore_parts:  # It would grant seats that the missing parts have offline.
+        return refused(Code.INVALID_LICENSE, old.sequence)
     if command.base is not None and command.base != old.sequence:
         return Outcome(Effect.NONE, old.sequence)
     new = unpacked(command.license)

@@ -1,4 +1,4 @@
-"""A new pool goes on from the saved state of one that is lost."""
+"""Restores the saved state of a lost pool into a new one."""
 
 from __future__ import annotations
 
@@ -7,15 +7,21 @@ from dataclasses import replace
 from licraft.core.distribution import MAX_SEATS
 from licraft.core.events import AllocationsChanged, Event
 from licraft.core.invariants import check
-from licraft.core.outcomes import DONE, Code, Outcome, refused
+from licraft.core.kept import MAX_KEPT, Booking, KeptFor, booked_id, is_step
+from licraft.core.leases import LEASES_PER_TTL
+from licraft.core.outcomes import DONE, NO_EFFECT, Code, Effect, Outcome, refused
 from licraft.core.rules.pool_clock import LAST_SECOND
 from licraft.core.rules.registry import applies
 from licraft.core.rules.settings import set_pool
 from licraft.core.rules.shares import are_limits
-from licraft.core.saved import kept_fit, saved_part
-from licraft.core.site_commands import RestorePool, SetPool
+from licraft.core.saved import kept_fit, saved_part, settings_of
+from licraft.core.site_commands import RestorePart, RestorePool, SetPool
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
+from licraft.core.versions import KNOWN
+
+_MAX_FEATURE_SEATS = 10**12
+"""More than all license codes of a feature can add up to."""
 
 
 @applies(RestorePool)
@@ -23,45 +29,122 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     """Take over settings and kept seats, before the pool has a license.
 
     So no server can have granted a seat that a machine still uses offline. The license then brings
-    the other seats.
+    the other seats. A repeated restore replaces the earlier one, complete or not. If parts follow,
+    the outcome has the log index that they must name.
     """
     saved = saved_part(command.saved)
     if not state.formed or saved.pool != state.pool or state.license.sequence:
         return refused(Code.INVALID_REQUEST)
+    saved_s = saved.time_s if command.saved_s is None else command.saved_s
+    parts = command.parts or 0
+    if not is_restorable(saved, state.version) or not 0 <= saved_s <= LAST_SECOND or parts < 0:
+        return refused(Code.INVALID_REQUEST)
     features = saved.table.features
-    if check(saved) or not kept_fit(saved) or not 0 <= saved.time_s <= LAST_SECOND:
-        return refused(Code.INVALID_REQUEST)
-    if not all(name == seats.feature and _are_possible(seats) for name, seats in features.items()):
-        return refused(Code.INVALID_REQUEST)
     for seats in features.values():
-        seats.limits = {
-            name: limits
-            for name, limits in seats.limits.items()
-            if not name or name in state.servers
-        }
-        if seats.target is not None:
-            seats.target = {n: count for n, count in seats.target.items() if n in state.servers}
+        _drop_unknown_servers(state, seats)
+    events += map(AllocationsChanged, features | state.table.features)
     state.table, state.kept = saved.table, saved.kept
-    state.bookings = {
-        job: replace(booking, index=state.index if booking.held else 0)
-        for job, booking in saved.bookings.items()
-    }
+    state.bookings = {job: _rebooked(state, booking) for job, booking in saved.bookings.items()}
     state.rights = replace(saved.rights, policy=state.rights.policy, begun=state.index, noted=())
     if saved.time_s > state.time_s:
         state.clock_s, state.taken_off_s = saved.clock_s, saved.taken_off_s
         state.jumps = saved.jumps
     ttl_s, contacts = saved.ttl_s if saved.ttl_index else None, tuple(saved.contacts.items())
+    if state.version >= RestorePart.SINCE and ttl_s and ttl_s < LEASES_PER_TTL * state.lease_s:
+        ttl_s = None  # The new pool has a longer lease; the other settings still apply.
     public, notices = (saved.public, saved.public_names), (saved.muted, saved.mail_to)
     settings = SetPool(ttl_s, saved.shown_as, contacts, *public, *notices)
     set_pool(state, settings, events)
-    state.restored = saved.time_s, state.time_s
+    state.restored = saved_s, state.time_s
     if not state.audit.count:
         state.audit = saved.audit
-    events += map(AllocationsChanged, features)
+    state.restore_index, state.restore_parts = state.index if parts else 0, parts
+    return Outcome(Effect.DONE, state.index) if parts else DONE
+
+
+@applies(RestorePart)
+def restore_part(state: PoolState, command: RestorePart, events: list[Event]) -> Outcome:
+    """Add features, contacts, kept seats and bookings to a restore that is in progress.
+
+    A feature comes before its kept seats, and these come before their booking. So the state is
+    consistent after every part, and seats may expire or be returned between two parts.
+    """
+    if command.index != state.restore_index or not 0 <= command.left == state.restore_parts - 1:
+        return NO_EFFECT
+    part, features = command.part, state.table.features
+    new = {name: settings_of(seats, 0) for name, seats in part.table.features.items()}
+    if not _are_features(new) or not new.keys().isdisjoint(features) or not _fits(state, part):
+        return refused(Code.INVALID_REQUEST)
+    for seats in new.values():
+        _drop_unknown_servers(state, seats)
+    features |= new
+    changed = dict.fromkeys(new)
+    for id, kept in part.kept.items():
+        state.kept[id] = replace(kept, lent={})
+        if kept.count:
+            features[kept.feature].deployed += kept.count
+            features[kept.feature].commuters += kept.count
+            changed[kept.feature] = None
+        if (right := part.rights.held.get(id)) is not None:
+            state.rights.add(id, replace(right, keys=(), servers=("",)))
+    state.bookings |= {job: _rebooked(state, booking) for job, booking in part.bookings.items()}
+    set_pool(state, SetPool(contacts=tuple(part.contacts.items())), events)
+    state.restore_parts = command.left
+    events += map(AllocationsChanged, changed)
     return DONE
 
 
-def _are_possible(seats: FeatureSeats) -> bool:
-    """Whether an administrator could have set this."""
-    counts = (seats.retired, *(seats.target or {}).values())
-    return all(0 <= count <= MAX_SEATS for count in counts) and are_limits(seats)
+def is_restorable(saved: PoolState, version: int = KNOWN) -> bool:
+    """Whether a result of `saved_part` is consistent, as that of any real pool is."""
+    return (
+        not check(saved)
+        and kept_fit(saved)
+        and 0 <= saved.time_s <= LAST_SECOND
+        and _are_features(saved.table.features, version)
+    )
+
+
+def _fits(state: PoolState, part: PoolState) -> bool:
+    """Whether the kept seats and bookings of a part are new, and have what they refer to."""
+    if len(state.kept) + len(part.kept) > MAX_KEPT:
+        return False
+    for id, kept in part.kept.items():
+        known = kept.feature in state.table.features or kept.feature in part.table.features
+        if id in state.kept or kept.count < 0 or (kept.count and not known):
+            return False
+        if is_step(id) != (kept.purpose is KeptFor.BOOKING):
+            return False
+    for job, booking in part.bookings.items():
+        if job in state.bookings and state.bookings[job].held:
+            return False
+        for feature in booking.features if booking.held else ():
+            id = booked_id(job, feature)
+            found = part.kept.get(id) or state.kept.get(id)
+            if is_step(job) or found is None or found.feature != feature:
+                return False
+    return True
+
+
+def _rebooked(state: PoolState, booking: Booking) -> Booking:
+    """Copy a booking, with an index of this pool's log."""
+    index = state.index if booking.held else 0
+    return replace(booking, features=dict(booking.features), index=index)
+
+
+def _drop_unknown_servers(state: PoolState, seats: FeatureSeats) -> None:
+    seats.limits = {
+        name: limits for name, limits in seats.limits.items() if not name or name in state.servers
+    }
+    if seats.target is not None:
+        seats.target = {n: count for n, count in seats.target.items() if n in state.servers}
+
+
+def _are_features(features: dict[str, FeatureSeats], version: int = KNOWN) -> bool:
+    """Whether an administrator could have made these settings."""
+    most = _MAX_FEATURE_SEATS if version >= RestorePart.SINCE else MAX_SEATS
+    return all(
+        name == seats.feature
+        and all(0 <= count <= most for count in (seats.retired, *(seats.target or {}).values()))
+        and are_limits(seats)
+        for name, seats in features.items()
+    )

@@ -43,6 +43,8 @@ def come_up(state: PoolState, command: ServerUp, events: list[Event]) -> Outcome
     server.results = ()
     server.in_use = {}
     server.reclaimed = False
+    for other in state.servers.values():  # Their last reports may be from before an outage.
+        other.real_s = command.real_s if other is server else 0
     state.membership += 1
     borrows.drop_borrows(state, server.name, events)
     if state.version != before and state.license.sequence:
@@ -63,6 +65,7 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> O
     server.lease_serial = command.serial
     server.in_use = dict(command.in_use)
     server.wall_s = command.wall_s
+    server.real_s = command.real_s
     events.append(command)
     pool_clock.advance(state, events)
     return DONE

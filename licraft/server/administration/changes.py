@@ -14,7 +14,6 @@ from typing import TypeVar
 from msgspec import UNSET, UnsetType
 
 from licraft.clock import iso
-from licraft.core.codec import CodecError, decode_state
 from licraft.core.commands import (
     AddAllocations,
     AddServer,
@@ -77,7 +76,6 @@ from licraft.wire import (
     PolicyRequest,
     PoolView,
     Problem,
-    SavedPool,
     ServerAnswer,
     ServerRequest,
 )
@@ -168,27 +166,6 @@ class Changes:
             detail = f"policy {outcome.count} is installed: give this one a greater `number`"
             return Problem(409, Code.INVALID_REQUEST, detail, field="text")
         return PolicyInstalled(policy.number, self._here.state.index)
-
-    async def restore(self, request: SavedPool) -> Problem | None:
-        """Go on from the saved state of a lost pool; None when that is done."""
-        try:
-            saved = await asyncio.to_thread(decode_state, request.state.encode())
-        except CodecError as fault:
-            return Problem(400, Code.INVALID_REQUEST, f"no saved pool: {fault}", field="state")
-        outcome = await self.commit(RestorePool(saved))
-        if isinstance(outcome, Problem) or outcome.effect is Effect.DONE:
-            return outcome if isinstance(outcome, Problem) else None
-        state = self._here.state
-        if state.license.sequence:
-            detail = (
-                "this pool has a license, so its seats may be in use: only a pool whose servers all"
-                " began with an empty data_dir, and without a license file, can go on from another"
-            )
-        elif saved.pool != state.pool:
-            detail = f"this was saved of the pool {saved.pool}, and this one is {state.pool}"
-        else:
-            detail = "what was saved contradicts itself: it was changed, or is damaged"
-        return Problem(409, Code.INVALID_REQUEST, detail)
 
     async def _announce(self, text: str) -> None:
         """Have the other servers read a policy before it counts: then no request waits for that.

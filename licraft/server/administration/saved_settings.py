@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import NamedTuple
 
 import msgspec
 
-from licraft.core.codec import CodecError, decode_state
+from licraft.core.codec import CodecError
 from licraft.core.commands import (
     AddAllocations,
     BorrowingLimits,
@@ -24,6 +24,7 @@ from licraft.core.commands import (
 from licraft.core.distribution import format_distribution
 from licraft.core.outcomes import Code, Effect
 from licraft.core.saved import saved_part
+from licraft.core.saved_parts import decode_saved
 from licraft.core.site_commands import SetPool
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
@@ -77,13 +78,13 @@ class SavedSettings:
 
     async def _steps(self, request: SavedPool) -> list[_Step] | Problem:
         try:
-            saved = await asyncio.to_thread(decode_state, request.state.encode())
+            saved = await asyncio.to_thread(decode_saved, request.state)
             _check(saved)
         except (CodecError, msgspec.ValidationError) as fault:
             return Problem(400, Code.INVALID_REQUEST, f"no saved pool: {fault}", field="state")
         state = self._here.state
         licensed = {name for name, seats in state.table.features.items() if not seats.gone}
-        own = saved_part(state)
+        own = saved_part(replace(state, kept={}, bookings={}))
         steps = list(_of_pool(own, saved, licensed))
         for name, seats in saved.table.features.items():
             if name in licensed:

@@ -262,6 +262,11 @@ class LicenseKeeper:
         return code
 
     async def _commit(self, command: InstallLicense) -> Outcome:
+        if self.state.restore_parts:
+            raise LicenseError(
+                "a restore of this pool is incomplete, so some offline and booked seats are still"
+                " unknown: run `licraft pool restore` again, which installs the license too"
+            )
         proposed = audited(command)
         entry = Entry(self._server, 0, 0, (proposed,))
         size = len(await asyncio.to_thread(encode_entry, entry, self.state.version))

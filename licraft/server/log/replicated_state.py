@@ -126,7 +126,9 @@ class ReplicatedState:
             return (
                 f"{server!r} ran in this pool before, and its data_dir is empty: give it its old"
                 " data_dir, or replace it by a server of another name (`licraft server remove`,"
-                " `licraft server add`); if most servers have lost theirs, see `join: true`"
+                " `licraft server add`). If most servers lost their data, recover from this"
+                " surviving one (`join: true`). To restore a backup instead, first stop every"
+                " surviving server and empty its data_dir"
             )
         return ""
 

@@ -169,7 +169,8 @@ class ServerLease:
         """Make the next renewal of the lease, with the seats in use by feature."""
         now = self._now()
         serial, time_s = self._lease.propose(now), self._time.report_s(now)
-        return RenewLease(self._config.server, self.incarnation, serial, in_use, time_s)
+        real_s = self._time.wall_s
+        return RenewLease(self._config.server, self.incarnation, serial, in_use, time_s, real_s)
 
     def renewed(self, serial: int) -> None:
         """Extend the lease by a renewal that was committed."""
@@ -246,10 +247,9 @@ class ServerLease:
                 f"pool {self.state.pool} writes version {self.state.version} of its log, and this "
                 f"licraft knows up to {versions.KNOWN}: install the release that the others run"
             )
+        incarnation, knows, real_s = me.incarnation + 1, versions.KNOWN, self._time.wall_s
         self._proposer.attempt(
-            ServerUp(
-                config.server, me.incarnation + 1, config.threshold, self._nonce, versions.KNOWN
-            )
+            ServerUp(config.server, incarnation, config.threshold, self._nonce, knows, real_s)
         )
 
 

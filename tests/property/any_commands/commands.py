@@ -315,7 +315,12 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         PolicyFile(s.state.policy.number + 1, s.new, s.one_of((), (("cad", 1),), (("*", 0),))),
         s.often,
     ),
-    site.RestorePool: lambda s: site.RestorePool(s.saved),
+    site.RestorePool: lambda s: site.RestorePool(
+        s.one_of(s.saved, PoolState("acme")), s.one_of(None, BEGIN_S), s.one_of(None, None, 1)
+    ),
+    site.RestorePart: lambda s: site.RestorePart(
+        s.state.restore_index, s.state.restore_parts - 1, s.one_of(s.saved, PoolState())
+    ),
     site.SetPool: lambda s: site.SetPool(
         s.one_of(None, 1.0, 20.0, 600.0),
         s.one_of(None, s.new),

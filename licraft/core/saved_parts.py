@@ -1,0 +1,86 @@
+"""Splits a saved state into parts, and joins them again.
+
+A pool at its limits has tens of megabytes of state. That is too much for one Raft command, and one
+call of the JSON library on it would stall the server. Each part is a `PoolState` that has only some
+of the features, contacts, kept seats or bookings. The *head* has everything else.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from typing import TypeVar
+
+from licraft.core.codec import CodecError, decode_state, encode_state
+from licraft.core.kept import Kept
+from licraft.core.rights import Rights
+from licraft.core.state import PoolState
+from licraft.core.table import AllocationTable
+
+T = TypeVar("T")
+
+PART_BYTES = 256 * 1024
+_PART_ITEMS = 1000
+_ONE_LINE_BYTES = 4 * 1024 * 1024
+"""State version 3 reads only a state in one line, and only up to this size."""
+
+
+def split_saved(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[PoolState, bytes]]:
+    """Split a result of `saved_part` into its head and its parts, each with its encoding.
+
+    The parts are in the order that `RestorePart` needs. Only the head, or a part with a single
+    item, can exceed `part_bytes`.
+    """
+    empty = PoolState(version=saved.version)
+
+    def with_kept(kept: dict[str, Kept]) -> PoolState:
+        rights = {id: saved.rights.held[id] for id in kept if id in saved.rights.held}
+        return replace(empty, kept=kept, rights=Rights(held=rights))
+
+    def cut(
+        items: Mapping[str, T], make: Callable[[dict[str, T]], PoolState], step: int = _PART_ITEMS
+    ) -> Iterator[tuple[PoolState, bytes]]:
+        keys = list(items)
+        for first in range(0, len(keys), step):
+            some = {key: items[key] for key in keys[first : first + step]}
+            part = make(some)
+            data = encode_state(part)
+            if len(data) <= part_bytes or len(some) == 1:
+                yield part, data
+            else:
+                yield from cut(some, make, (len(some) + 1) // 2)
+
+    head = replace(
+        saved, table=AllocationTable(), contacts={}, kept={}, rights=Rights(), bookings={}
+    )
+    return [
+        (head, encode_state(head)),
+        *cut(saved.table.features, lambda some: replace(empty, table=AllocationTable(some))),
+        *cut(saved.contacts, lambda some: replace(empty, contacts=some)),
+        *cut(saved.kept, with_kept),
+        *cut(saved.bookings, lambda some: replace(empty, bookings=some)),
+    ]
+
+
+def encode_saved(saved: PoolState) -> str:
+    """Encode a result of `saved_part`: as one line if it is small, or else a line for each part."""
+    lines = [data for _, data in split_saved(saved)]
+    if sum(map(len, lines)) <= _ONE_LINE_BYTES:
+        return encode_state(saved).decode()
+    return "\n".join([line.decode() for line in lines])
+
+
+def decode_saved(text: str) -> PoolState:
+    """Decode the text of `encode_saved`; raises CodecError."""
+    try:
+        saved, *parts = [decode_state(line.encode()) for line in text.rstrip("\n").split("\n")]
+    except UnicodeError as fault:
+        raise CodecError(f"not valid Unicode: {fault}") from fault
+    for part in parts:
+        saved.table.features |= part.table.features
+        saved.contacts |= part.contacts
+        saved.kept |= part.kept
+        saved.bookings |= part.bookings
+        for id, right in part.rights.held.items():
+            saved.rights.add(id, right)
+    return saved

@@ -1,0 +1,95 @@
+"""Exports the pool's state for a backup, and restores one, in parts if it is large."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import datetime
+
+from licraft.clock import iso
+from licraft.core.codec import CodecError
+from licraft.core.outcomes import Code, Effect
+from licraft.core.rules.pool_clock import LAST_SECOND
+from licraft.core.rules.restoring import is_restorable
+from licraft.core.saved import saved_part
+from licraft.core.saved_parts import PART_BYTES, decode_saved, encode_saved, split_saved
+from licraft.core.site_commands import RestorePart, RestorePool
+from licraft.core.state import PoolState
+from licraft.replication.snapshot import MAX_SNAPSHOT_BYTES
+from licraft.server.administration.changes import Changes
+from licraft.server.log.here import Here
+from licraft.server.log.requester import REQUESTER
+from licraft.wire import Problem, SavedPool
+
+MAX_SAVED_BYTES = MAX_SNAPSHOT_BYTES
+"""The largest request with a saved state: a pool cannot replicate a larger state."""
+
+_DAMAGED = "the saved state is inconsistent: it was changed, or is damaged"
+
+
+class Backups:
+    """Handles `GET` and `PUT /v1/saved` at one server."""
+
+    def __init__(self, here: Here, changes: Changes) -> None:
+        self._here = here
+        self._changes = changes
+
+    async def save(self) -> SavedPool:
+        """Export the state, as of one log index."""
+        state = self._here.state
+        time, saved = iso(min(state.real_time_s, LAST_SECOND)), saved_part(state)
+        return SavedPool(saved.pool, time, await asyncio.to_thread(encode_saved, saved))
+
+    async def restore(self, request: SavedPool) -> Problem | None:
+        """Restore the saved state of a lost pool; returns None when all of it is committed."""
+        try:
+            saved = await asyncio.to_thread(lambda: saved_part(decode_saved(request.state)))
+        except CodecError as fault:
+            return Problem(400, Code.INVALID_REQUEST, f"no saved pool: {fault}", field="state")
+        if not await asyncio.to_thread(is_restorable, saved):
+            return Problem(409, Code.INVALID_REQUEST, _DAMAGED)
+        encoded = await asyncio.to_thread(split_saved, saved)
+        head, *parts = [part for part, _ in encoded]
+        fits = sum(len(data) for _, data in encoded) <= PART_BYTES
+        if fits or self._here.state.version < RestorePart.SINCE:
+            head, parts = saved, []
+        begun = await self._changes.commit(RestorePool(head, _time_s(request), len(parts)))
+        if isinstance(begun, Problem):
+            return begun
+        if begun.effect is not Effect.DONE:
+            return Problem(409, Code.INVALID_REQUEST, self._why_refused(saved))
+        requester = REQUESTER.set(None)  # One audit record stands for the whole restore.
+        try:
+            return await self._commit_parts(begun.count, parts)
+        finally:
+            REQUESTER.reset(requester)
+
+    async def _commit_parts(self, index: int, parts: list[PoolState]) -> Problem | None:
+        for number, part in enumerate(parts, start=1):
+            outcome = await self._changes.commit(RestorePart(index, len(parts) - number, part))
+            if isinstance(outcome, Problem):
+                return outcome
+            if outcome.effect is Effect.REFUSED:
+                return Problem(409, Code.INVALID_REQUEST, _DAMAGED)
+            if outcome.effect is not Effect.DONE:
+                return Problem(409, Code.INVALID_REQUEST, "another restore has replaced this one")
+        return None
+
+    def _why_refused(self, saved: PoolState) -> str:
+        state = self._here.state
+        if state.license.sequence:
+            return (
+                "cannot restore: this pool already has a license, so its seats may be in use. Stop"
+                " all servers, empty their data_dir, and start them without a license file"
+            )
+        if saved.pool != state.pool:
+            return f"cannot restore: the backup is of the pool {saved.pool}, not of {state.pool}"
+        return _DAMAGED
+
+
+def _time_s(request: SavedPool) -> int | None:
+    """When the state was saved; None if the request has no usable time."""
+    try:
+        time = datetime.fromisoformat(request.time)
+    except ValueError:
+        return None
+    return int(time.timestamp()) if time.tzinfo and 0 <= time.timestamp() <= LAST_SECOND else None
