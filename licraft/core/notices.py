@@ -1,25 +1,58 @@
-"""The trouble that people were told of, so that another leader neither repeats nor forgets it."""
+"""The alerts that were raised, so that a new leader neither repeats nor forgets a notification."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+from licraft.core.versions import since
+
+
+@dataclass(frozen=True, slots=True)
+class AlertDetails:
+    """The structured part of the alert that is stored under `key`; `params` is a JSON object."""
+
+    key: str
+    code: str
+    subject: str
+    topic: str
+    severity: str
+    params: str
+    fix: str
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """One channel's progress with the notice that has this `key`, `index` and `over`."""
+
+    key: str
+    index: int
+    over: bool
+    channel: str
+    retry_to: tuple[str, ...] = ()
+    """The mail recipients that still have to get it. Without any, the channel is finished."""
 
 
 @dataclass(slots=True)
 class Notice:
-    """One trouble of the pool that people are told of: when it begins, and when it is over."""
+    """An alert from when it is raised until every channel has sent its resolution."""
 
     text: str
     index: int
-    """The log index at which it was noted: a trouble that comes back is another one."""
+    """The log index at which it was raised: an alert that returns is another notice."""
     since_s: int
-    """When it was noted, by the pool clock."""
+    """When it was raised, by the pool clock."""
     told: bool = False
-    """Whether people know that it has begun."""
+    """Whether every channel is finished with the notification that it was raised."""
     over: bool = False
-    """Whether it is over, which people are still to be told."""
+    """Whether it is resolved."""
+    details: AlertDetails | None = field(default=None, metadata=since(4))
+    """Missing if it was raised before version 4, when an alert was only its text."""
+    changed_s: int = field(default=0, metadata=since(4))
+    """When it was raised or resolved, by the leader's wall clock; 0 if that is unknown."""
+    progress: dict[str, tuple[str, ...]] = field(default_factory=dict, metadata=since(4))
+    """`Receipt.retry_to` by channel, for the notification that is due."""
 
     @property
     def due(self) -> bool:
-        """Whether there is something to tell."""
+        """Whether a channel still has to send a notification."""
         return self.over or not self.told
