@@ -10,6 +10,7 @@ from typing import ClassVar
 
 from licraft.core.commands import Command
 from licraft.core.kept import End, ToKeep
+from licraft.core.notices import AlertDetails, Receipt
 from licraft.core.policy import PolicyFile
 from licraft.core.state import PoolState
 from licraft.core.versions import since
@@ -316,11 +317,12 @@ class Redistribute(Command):
 
 @dataclass(frozen=True, slots=True)
 class NoteTrouble(Command):
-    """Note of which trouble people are told: see `core.notices`.
+    """Record alerts and the progress of their notifications: see `core.notices`.
 
-    `begun` has trouble to tell, or to tell anew, by key and with its text, and `over` the keys of
-    trouble that has gone. `told` has the keys of notices that were sent, each with whether it said
-    that the trouble is over.
+    `begun` has the key and text of each alert that is raised or has escalated, and `details` their
+    structure. `over` has the keys of resolved alerts; `time_s` is the time of both changes. `told`
+    has the keys that all channels are finished with, each with whether that was the resolution.
+    `receipts` has the progress of single channels.
     """
 
     SINCE: ClassVar[int] = 3
@@ -330,3 +332,6 @@ class NoteTrouble(Command):
     begun: tuple[tuple[str, str], ...] = ()
     over: tuple[str, ...] = ()
     told: tuple[tuple[str, bool], ...] = ()
+    details: tuple[AlertDetails, ...] = field(default=(), metadata=since(4))
+    receipts: tuple[Receipt, ...] = field(default=(), metadata=since(4))
+    time_s: int = field(default=0, metadata=since(4))
