@@ -10,8 +10,6 @@ import hashlib
 import os
 import re
 import signal
-import subprocess
-import sys
 import time
 from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
@@ -20,10 +18,8 @@ from enum import Enum
 from pathlib import Path
 from shlex import quote
 
-import click
-
-from licraft.cli.common.failures import UNAVAILABLE
-from licraft.cli.common.messages import at_terminal
+from licraft.cli.common.root_shell import MachineFault as MachineFault
+from licraft.cli.common.root_shell import Shell as Shell
 from licraft.configuration.loading import parse_settings
 from licraft.configuration.pool_folder import INSTALLED, FolderServer
 from licraft.configuration.settings import Settings
@@ -32,15 +28,6 @@ from licraft.errors import SettingsError
 from licraft.replication.files import LOCK_NAME
 from licraft.texts import read_bytes, read_text
 
-_SSH = ("ssh", "-T", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15")
-_AS_ROOT = 'if [ "$(id -u)" = 0 ]; then exec sh; else exec sudo -n sh; fi'
-_BY_PASSWORD = (
-    'IFS= read -r word; tell() { printf "%s\\n" "$word"; };'
-    ' tell | sudo -S -k -p "" true && { tell; cat; } | sudo -S -k -p "" sh'
-)
-"""The password is tried alone first: after a wrong one sudo would try the lines of the script."""
-_SCRIPT_S = 1800.0
-"""A script may build the image of a container."""
 _ANEW_S = 60.0
 _POLL_S = 0.05
 _MAX_BYTES = 16 * 1024 * 1024
@@ -48,12 +35,6 @@ _UNITS = Path("/etc/systemd/system")
 _SOURCE = "/opt/licraft"
 _CONTAINER_GROUP = "7700"
 _LAST_LINES = 8
-
-
-class MachineFault(click.ClickException):
-    """A machine cannot be reached, or a server does not go on with its files."""
-
-    exit_code = UNAVAILABLE
 
 
 class State(Enum):
@@ -163,50 +144,6 @@ def _status(pid: int, field: str) -> str:
 
 def _catches(pid: int, number: int) -> bool:
     return bool(int(_status(pid, "SigCgt") or "0", 16) >> (number - 1) & 1)
-
-
-class Shell:
-    """Runs scripts as root: by ssh, or without a `login` on this machine."""
-
-    def __init__(self, login: str) -> None:
-        self.login = login
-        self._password = ""
-
-    def run(self, script: str) -> str:
-        """Run a script, and return its output; raises MachineFault."""
-        done = self._run(script)
-        needed = done.returncode == 1 and "sudo:" in done.stderr and not self._password
-        if needed and sys.stdin.isatty() and at_terminal():
-            asked = f"The password for sudo at {self.login or 'this machine'}"
-            self._password = click.prompt(asked, hide_input=True, err=True)
-            done = self._run(script)
-        if done.returncode:
-            lines = [line for line in done.stderr.splitlines() if line.strip()]
-            said = "; ".join(lines[-3:]) or f"status {done.returncode}"
-            hint = "; `licraft deploy --ssh LOGIN` names another login"
-            wrong = self.login and (done.returncode == 255 or "sudo:" in said)
-            raise MachineFault(f"{self.login or 'this machine'}: {said}{hint if wrong else ''}")
-        return done.stdout
-
-    def _run(self, script: str) -> subprocess.CompletedProcess[str]:
-        as_root = _BY_PASSWORD if self._password else _AS_ROOT
-        local = ["sh", "-c", as_root]
-        command = [*_SSH, "--", self.login, f"sh -c {quote(as_root)}"] if self.login else local
-        # The shell reads all of the script before it runs any, and goes on if the connection ends.
-        given = f"all() {{\nset -eu\ntrap '' HUP\ncd /\n{script}\n}}\nall </dev/null\n"
-        try:
-            return subprocess.run(
-                command,
-                input=f"{self._password}\n{given}",
-                capture_output=True,
-                encoding="utf-8",
-                errors="replace",
-                timeout=_SCRIPT_S,
-                check=False,
-            )
-        except (OSError, subprocess.TimeoutExpired) as fault:
-            reason = fault.strerror if isinstance(fault, OSError) else "no end in time"
-            raise MachineFault(f"{self.login}: {command[0]}: {reason}") from None
 
 
 _LOOK = """\
