@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import socket
 import threading
 from contextlib import suppress
@@ -20,6 +21,7 @@ from licraft.introduction import introduction
 
 TYPE_CHECKING = False  # As in `messages`.
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from typing import Any, TypeVar
 
     from licraft.cli.common.chosen_pool import PoolOptions
@@ -30,6 +32,9 @@ CONNECT_S = 0.3
 ANSWER_S = 0.7
 """The longest wait for an answer; the client turns to another server about as soon."""
 _MAX_BYTES = 16 * 1024 * 1024
+_MAX_HEAD_BYTES = 64 * 1024
+_END_OF_HEAD = re.compile(rb"\n\r?\n")
+_PLAIN_HEAD = re.compile(rb"http/1\.1 ([2-5]\d\d) .*\ncontent-length: (\d+)\r\n", re.DOTALL)
 
 
 class Reply:
@@ -49,7 +54,7 @@ class Reply:
         """The body of an answer that is no refusal, read as JSON; empty if it is something else."""
         try:
             facts = json.loads(self.body) if self.status in (200, 201) else None
-        except ValueError:
+        except (ValueError, RecursionError):
             facts = None
         return facts if isinstance(facts, dict) else {}
 
@@ -72,6 +77,7 @@ def ask(
         f"host: {place}",
         f"user-agent: licraft-client/{__version__}",
         "accept: application/json",
+        "accept-encoding: identity",
         f"content-length: {len(body)}",
     ]
     if content is not None:
@@ -97,7 +103,7 @@ def view(pool: PoolOptions, path: str, kind: type[T]) -> T | None:
     import msgspec
 
     reply = ask(pool, "GET", path)
-    with suppress(msgspec.MsgspecError, UnicodeDecodeError):
+    with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(reply.body, type=kind) if reply and reply.status == 200 else None
     return None
 
@@ -135,16 +141,51 @@ def _connect(place: str) -> socket.socket | None:
 
 
 def _read(connection: socket.socket, until: float) -> tuple[int, bytes]:
-    """Read an answer with a `content-length`; raises OSError or ValueError for any other."""
-    data = b""
-    length = None
-    while length is None or len(data) < length:
+    """Read a response's status and body; raises OSError or ValueError if that fails.
+
+    A license server sends one `Content-Length`. Any other framing comes from a proxy and is left
+    to h11, which takes too long to import for every command.
+    """
+    received = bytearray()
+
+    def receive() -> bytes:
         part = connection.recv(65536)
-        data += part
-        if not part or len(data) > _MAX_BYTES or boottime() > until:
-            raise ValueError
-        if length is None and (end := data.find(b"\r\n\r\n")) >= 0:
-            first, *fields = data[:end].decode("latin-1").lower().split("\r\n")
-            sizes = [field[15:] for field in fields if field.startswith("content-length:")]
-            status, length, data = int(first.split()[1]), int(sizes[0]), data[end + 4 :]
-    return status, data[:length]
+        received.extend(part)
+        if len(received) > _MAX_BYTES or boottime() > until:
+            raise ValueError("the response is too long or too slow")
+        return part
+
+    while (head := _END_OF_HEAD.search(received)) is None:
+        if len(received) > _MAX_HEAD_BYTES or not receive():
+            raise ValueError("this is not an HTTP response")
+    start = head.end()
+    fields = bytes(received[:start]).lower()
+    plain = _PLAIN_HEAD.match(fields)
+    if plain is None or fields.count(b"content-length") > 1 or b"transfer-encoding" in fields:
+        return _read_any_framing(bytes(received), receive)
+    end = start + int(plain[2])
+    while len(received) < end:
+        if not receive():
+            raise ValueError("the response is incomplete")
+    return int(plain[1]), bytes(received[start:end])
+
+
+def _read_any_framing(received: bytes, receive: Callable[[], bytes]) -> tuple[int, bytes]:
+    """Finish reading a response that is chunked, ends with its connection, or follows a 1xx."""
+    import h11
+
+    parser = h11.Connection(h11.CLIENT)
+    parser.send(h11.Request(method="GET", target="/", headers=[("host", "")]))
+    parser.receive_data(received)
+    status, body = 0, bytearray()
+    try:
+        while not isinstance(event := parser.next_event(), h11.EndOfMessage):
+            if event is h11.NEED_DATA:
+                parser.receive_data(receive())
+            elif isinstance(event, h11.Response):
+                status = event.status_code
+            elif isinstance(event, h11.Data):
+                body += event.data
+    except h11.RemoteProtocolError as error:
+        raise ValueError(str(error)) from error
+    return status, bytes(body)
