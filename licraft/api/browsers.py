@@ -23,7 +23,8 @@ _AT_ONCE_BYTES = 16 * 1024
 """Larger bodies are compressed in a thread: checkouts do not wait for them."""
 _LEVEL = 6
 _GZIP = re.compile(rb"(?:^|,)\s*gzip\s*(?:;\s*q=(?:1|0\.0*[1-9])[0-9.]*\s*)?(?:,|$)", re.IGNORECASE)
-_GZIPPED = ((b"content-encoding", b"gzip"), (b"vary", b"Accept-Encoding"))
+_GZIPPED = (b"content-encoding", b"gzip")
+_VARIES = (b"vary", b"Accept-Encoding")
 _EVENTS = b"text/event-stream"
 
 PREFLIGHT = Reply(
@@ -51,7 +52,8 @@ def takes_gzip(accept_encoding: bytes) -> bool:
 class Wishes:
     """The form in which a caller wants answers; `origin` is that of another server's page."""
 
-    gzip: bool = False
+    gzip: bool | None = None
+    """None for the endpoints whose responses are never compressed."""
     origin: bytes = b""
 
     def named(self, answer: Reply) -> Reply:
@@ -67,14 +69,14 @@ class Wishes:
 
     def fitted(self, answer: Reply | Later) -> Reply | Later:
         """The answer as it is wanted; later if it is large."""
-        if not (self.gzip or self.origin):
+        if self.gzip is None and not self.origin:
             return answer
         if isinstance(answer, Reply) and not self._takes_long(answer):
             return self._packed(answer)
         return self._later(answer)
 
     def _takes_long(self, answer: Reply) -> bool:
-        return self.gzip and len(answer.body) > _AT_ONCE_BYTES
+        return bool(self.gzip) and len(answer.body) > _AT_ONCE_BYTES
 
     async def _later(self, answer: Reply | Later) -> Reply:
         done = answer if isinstance(answer, Reply) else await answer
@@ -83,12 +85,15 @@ class Wishes:
         return self._packed(done)
 
     def _packed(self, answer: Reply) -> Reply:
-        if self.gzip and answer.more is not None and answer.media != _EVENTS:
-            answer = _with(replace(answer, more=_parts(answer.more)), *_GZIPPED)
-        elif self.gzip and len(answer.body) >= _LEAST_BYTES:
+        streamed = answer.more is not None and answer.media != _EVENTS
+        if self.gzip is None or not (streamed or len(answer.body) >= _LEAST_BYTES):
+            return self.named(answer)
+        if self.gzip and answer.more is not None:
+            answer = _with(replace(answer, more=_parts(answer.more)), _GZIPPED)
+        elif self.gzip:
             body = gzip.compress(answer.body, _LEVEL, mtime=0)
-            answer = _with(replace(answer, body=body), *_GZIPPED)
-        return self.named(answer)
+            answer = _with(replace(answer, body=body), _GZIPPED)
+        return self.named(_with(answer, _VARIES))
 
 
 def _with(answer: Reply, *more: Header) -> Reply:

@@ -65,9 +65,14 @@ def status_line(status: int) -> bytes:
     return f"HTTP/1.1 {status} {phrase}\r\n".encode("ascii")
 
 
-def http_head(answer: Reply, date: bytes, *, last: bool = False) -> bytes:
-    """The head of an HTTP/1.1 message; with `last` it says that the connection ends."""
+def http_head(answer: Reply, date: bytes, *, last: bool = False, chunked: bool = True) -> bytes:
+    """The head of an HTTP/1.1 message; with `last` it says that the connection ends.
+
+    A streamed body is `chunked`, or else ends with the connection.
+    """
     fields = [(b"date", date), *answer.headers()]
+    if answer.more is not None and chunked:
+        fields.append((b"transfer-encoding", b"chunked"))
     if last:
         fields.append((b"connection", b"close"))
     return (

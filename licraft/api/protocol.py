@@ -10,8 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
+import socket
+import struct
 from collections import deque
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -22,7 +25,7 @@ from licraft.api.encoding import http_head, problem_reply
 from licraft.api.endpoint import Endpoint, Later
 from licraft.api.proxies import client_address
 from licraft.api.replies import JSON, Reply
-from licraft.api.request import Request, RequestReader
+from licraft.api.request import Request, RequestReader, explain
 from licraft.core.outcomes import Code
 from licraft.server.clients.access_rules import CALLER
 from licraft.wire import Problem
@@ -31,6 +34,7 @@ log = logging.getLogger(__name__)
 
 _END_OF_HEAD: Final = b"\r\n\r\n"
 _CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
+_EVENTS = "/v1/events"
 _MAX_HEADS = 4096
 _MAX_UNSENT: Final = 256
 _MAX_TAKEN: Final = 256
@@ -54,6 +58,8 @@ class ConnectionLimits:
     """Bytes that are parsed before these limits are looked at again."""
     receive_s: float = 10.0
     """From the first byte of a request to its last."""
+    upload_bytes_per_s: int = 32 * 1024
+    """Each so many bytes of an accepted body add a second to `receive_s`."""
     idle_s: float = 120.0
     """Without a request."""
     stalled_s: float = 60.0
@@ -150,9 +156,9 @@ class SharedState:
             head = self._answer_heads[kind] = self.head(answer)
         return head + body
 
-    def head(self, answer: Reply, *, last: bool = False) -> bytes:
+    def head(self, answer: Reply, *, last: bool = False, chunked: bool = True) -> bytes:
         """The head of an answer; `last` says that the connection ends with it."""
-        return http_head(answer, self._date, last=last)
+        return http_head(answer, self._date, last=last, chunked=chunked)
 
 
 class Connection:
@@ -185,7 +191,9 @@ class Connection:
         # Whether a known head has to wait: for earlier bytes, requests or answers.
         self._busy = False
         self._refused = False  # Nothing more is read: the client was over a limit or not HTTP.
+        self._half_closed = False  # The client sends nothing more, and may still read.
         self._closed = False
+        self._lingering_since: float | None = None
         self._active = True
         self._quiet_since = self._loop.time()
         self._receiving_since = self._quiet_since
@@ -216,8 +224,24 @@ class Connection:
         if not self._shared.connections:
             self._shared.emptied.set()
 
-    def eof_received(self) -> None:
-        """Leave it to the transport to close."""
+    def eof_received(self) -> bool:
+        """Return whether to stay open for a client that has closed its sending side."""
+        if self._delayed:
+            self._take_delayed()
+            self._shared.flush()
+        # TLS transports cannot stay half open.
+        self._half_closed = self.transport.can_write_eof() and self._owes_document()
+        return self._half_closed
+
+    def _owes_document(self) -> bool:
+        """Whether the response in progress changes nothing, and ends by itself.
+
+        A client that has gone looks like one that has only stopped sending. So a waiting checkout
+        and a stream of events end at EOF: they would hold a seat or a slot for nobody.
+        """
+        if self._closed or self._gone is None or not self._requests:
+            return False
+        return self._requests[0].method in ("GET", "HEAD") and self._requests[0].path != _EVENTS
 
     def pause_writing(self) -> None:
         """Read nothing from a client that does not read its answers."""
@@ -277,6 +301,8 @@ class Connection:
             piece = bytes(self._unread[: self._limits.piece_bytes])
             del self._unread[: self._limits.piece_bytes]
             self._parse(piece)
+        if self._half_closed and not self._closed and not self._owes_document():
+            self._close()
         if self._closed:
             return
         self._busy = bool(
@@ -299,9 +325,8 @@ class Connection:
         self._piece = b"" if reader.receiving else piece
         try:
             reader.feed(piece)
-        except httptools.HttpParserError:
-            detail = "this is not a valid HTTP/1.1 request"
-            self._refuse(Problem(400, Code.INVALID_REQUEST, detail))
+        except httptools.HttpParserError as error:
+            self._refuse(Problem(400, Code.INVALID_REQUEST, explain(error)))
             return
         if not reader.receiving:
             return
@@ -319,10 +344,13 @@ class Connection:
         if asked is None:
             taken = self._shared.app.take(request, self._peer)
             if isinstance(taken, Reply):
+                if request.expects_continue() and not (request.whole or request.body):
+                    # Whether the next bytes are the body or another request cannot be known.
+                    request.keep_alive = False
                 self._answer(request, taken)
                 return True
             self._asked = asked = taken
-            if request.headers.get(b"expect", b"").lower() == b"100-continue":
+            if request.expects_continue():
                 self._shared.send(self.transport, _CONTINUE)
         if asked.endpoint.call.request is None:
             request.body.clear()
@@ -366,10 +394,13 @@ class Connection:
         if request.method != "HEAD" and request.keep_alive:
             self._shared.send(self.transport, self._shared.message(answer))
         else:
-            head = self._shared.head(answer, last=not request.keep_alive)
+            head = self._head(request, answer)
             body = b"" if request.method == "HEAD" else answer.body
             self._shared.send(self.transport, head + body)
         self._done(request)
+
+    def _head(self, request: Request, answer: Reply) -> bytes:
+        return self._shared.head(answer, last=not request.keep_alive, chunked=not request.http_1_0)
 
     def _done(self, request: Request) -> None:
         request.answered = True
@@ -377,7 +408,7 @@ class Connection:
         self._asked = None
         self._active = True
         if not request.keep_alive:
-            self._close()
+            self._close(linger=not request.whole)
 
     async def _finish(
         self,
@@ -401,7 +432,10 @@ class Connection:
             withdrawn.cancel()
         self._gone = None
         if request.answered:
-            self.transport.write(b"0\r\n\r\n")
+            if request.http_1_0:
+                self._reset_on_close(on=False)
+            else:
+                self.transport.write(b"0\r\n\r\n")
             self._done(request)
         else:
             self._answer(request, reply)
@@ -411,18 +445,31 @@ class Connection:
         """Send a reply with further parts, such as events, as fast as the client reads them."""
         assert answer.more is not None
         request.answered = True
-        self._shared.send(self.transport, self._shared.head(answer, last=not request.keep_alive))
+        if request.http_1_0:
+            self._reset_on_close(on=True)
+        self._shared.send(self.transport, self._head(request, answer))
         self._shared.flush()
         async for part in answer.more:
             # A write that fails closes the transport a turn of the loop before `connection_lost`.
             if self._closed or self.transport.is_closing():
                 break
             if part:
-                self.transport.write(b"%x\r\n%b\r\n" % (len(part), part))
+                framed = part if request.http_1_0 else b"%x\r\n%b\r\n" % (len(part), part)
+                self.transport.write(framed)
             if self._stalled_since is not None:
                 self._resumed = self._loop.create_future()
                 await self._resumed
         return answer
+
+    def _reset_on_close(self, *, on: bool) -> None:
+        """Have the kernel reset the connection if it is closed, even by a crash of this process.
+
+        A stream without chunks has no end marker, and nginx uses HTTP/1.0 by default. Without the
+        reset it would pass on half of a usage log as the whole.
+        """
+        wire = self.transport.get_extra_info("socket")
+        if wire is not None and not self.transport.is_closing():
+            wire.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", on, 0))
 
     def _finished(self, task: asyncio.Task[None]) -> None:
         self._shared.tasks.discard(task)
@@ -445,11 +492,20 @@ class Connection:
         if self._stalled_since is not None:
             if now - self._stalled_since > limits.stalled_s:
                 self.transport.abort()
+        elif self._lingering_since is not None:
+            if now - self._lingering_since > limits.sweep_s:
+                self._close()
         elif self._gone is not None:
             self._receiving_since = now  # The server does not read on, so the client may wait.
         elif self._reader_is_receiving():
-            if now - self._receiving_since > limits.receive_s:
-                self._close()
+            received = len(self._requests[-1].body) if self._requests else 0
+            allowed_s = limits.receive_s + received / limits.upload_bytes_per_s
+            if now - self._receiving_since > allowed_s:
+                detail = (
+                    f"the request was still incomplete after {allowed_s:.0f} s: check its"
+                    " Content-Length, or send it over a faster connection"
+                )
+                self._refuse(Problem(408, Code.INVALID_REQUEST, detail), linger=True)
         elif now - self._quiet_since > limits.idle_s:
             self._close()
 
@@ -460,7 +516,7 @@ class Connection:
         else:
             self._close()
 
-    def _refuse(self, problem: Problem) -> None:
+    def _refuse(self, problem: Problem, *, linger: bool = False) -> None:
         """Send a refusal and close; if earlier answers are owed, close after the last of them."""
         self._refused = True
         self._unread.clear()
@@ -474,10 +530,21 @@ class Connection:
         if broken is None or not broken.answered:
             answer = problem_reply(problem)
             self._shared.send(self.transport, self._shared.head(answer, last=True) + answer.body)
-        self._close()
+        self._close(linger=linger)
 
-    def _close(self) -> None:
-        """Send the answers that are there, and end the connection."""
-        self._closed = self._busy = True
+    def _close(self, *, linger: bool = False) -> None:
+        """Send the answers that are there, and end the connection.
+
+        With `linger`, input is discarded for a moment first (RFC 9112, section 9.6): a client that
+        is still sending would get a reset instead of the response.
+        """
+        self._closed = self._busy = self._refused = True
         self._shared.flush()
-        self.transport.close()
+        if not linger or self._half_closed or self.transport.is_closing():
+            self.transport.close()
+            return
+        self._lingering_since = self._loop.time()
+        self.transport.resume_reading()
+        if self.transport.can_write_eof():
+            with suppress(OSError):  # The client may have reset the connection already.
+                self.transport.write_eof()

@@ -29,7 +29,7 @@ class Reply(msgspec.Struct, frozen=True, gc=False):
         if not self.media:
             return list(self.extra)
         if self.more is not None:
-            return [(b"content-type", self.media), *self.extra, (b"transfer-encoding", b"chunked")]
+            return [(b"content-type", self.media), *self.extra]
         length = str(len(self.body)).encode("ascii")
         return [(b"content-type", self.media), *self.extra, (b"content-length", length)]
 

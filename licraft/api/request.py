@@ -6,12 +6,36 @@ from urllib.parse import unquote
 
 import httptools
 
+_BAD_URL = (
+    "the URL is not valid: percent-encode spaces and characters outside ASCII,"
+    " as in ?user=m%C3%BCller"
+)
+
+
+class BadRequest(Exception):
+    """Raised in a callback of the parser, with an explanation for the client."""
+
+
+def explain(error: httptools.HttpParserError) -> str:
+    """Why `RequestReader.feed` has rejected a request, for its client."""
+    if isinstance(error.__context__, BadRequest):
+        return str(error.__context__)
+    if isinstance(error, httptools.HttpParserInvalidURLError):
+        return _BAD_URL
+    return "this is not a valid HTTP/1.1 request"
+
 
 class Request:
     """One request: its head, and its body as far as that has come."""
 
     def __init__(
-        self, method: str, url: bytes, headers: dict[bytes, bytes], *, keep_alive: bool
+        self,
+        method: str,
+        url: bytes,
+        headers: dict[bytes, bytes],
+        *,
+        keep_alive: bool,
+        http_1_0: bool = False,
     ) -> None:
         """`headers` have lower-case names; fields of one name are joined by commas.
 
@@ -19,15 +43,21 @@ class Request:
         """
         parts = httptools.parse_url(url)
         self.method = method
-        self.path = unquote(parts.path.decode("ascii"))
+        self.path = unquote((parts.path or b"/").decode("ascii"))
         self.query = parts.query or b""
         self.headers = headers
         self.keep_alive = keep_alive
         """Whether the connection stays open after the answer."""
+        self.http_1_0 = http_1_0
+        """HTTP/1.0 has neither chunks nor interim responses."""
         self.body = bytearray()
         self.whole = False
         self.answered = False
         """Whether the rest of the body is dropped, for the answer is known without it."""
+
+    def expects_continue(self) -> bool:
+        """Whether the client may hold its body back until it gets `100 Continue`."""
+        return not self.http_1_0 and self.headers.get(b"expect", b"").lower() == b"100-continue"
 
 
 class RequestReader:
@@ -96,18 +126,26 @@ class RequestReader:
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Keep a header field."""
-        name = name.lower()
+        name, value = name.lower(), value.rstrip(b" \t")
         before = self._headers.get(name)
-        self._headers[name] = value if before is None else before + b", " + value
+        if before is not None and name == b"host":
+            if before != value:
+                raise BadRequest("the request has two different Host headers")
+        else:
+            self._headers[name] = value if before is None else before + b", " + value
 
     def on_headers_complete(self) -> None:
         """Add the request to the others."""
         parser = self._parser
+        if not self._url.isascii():
+            raise BadRequest(_BAD_URL)
+        http_1_0 = parser.get_http_version() == "1.0"
         self.latest = Request(
             parser.get_method().decode("ascii"),
             self._url,
             self._headers,
-            keep_alive=parser.get_http_version() != "1.0" and parser.should_keep_alive(),
+            keep_alive=not http_1_0 and parser.should_keep_alive(),
+            http_1_0=http_1_0,
         )
         self._headers = {}  # Trailers are not looked at.
         self._requests.append(self.latest)

@@ -25,7 +25,9 @@ from licraft.wire import MAX_BODY_BYTES, MAX_LICENSE_BYTES, Problem
 pytestmark = pytest.mark.real_time
 
 A = "/v1/authorizations"
-QUICK = ConnectionLimits(receive_s=0.2, idle_s=0.4, stalled_s=0.3, sweep_s=0.05, stop_s=0.5)
+QUICK = ConnectionLimits(
+    receive_s=0.2, upload_bytes_per_s=10**6, idle_s=0.4, stalled_s=0.3, sweep_s=0.05, stop_s=0.5
+)
 CHUNKED = "Transfer-Encoding: chunked"
 _PROBLEM = Problem(404, "unknown_feature", "gone")
 
@@ -162,6 +164,7 @@ async def test_half_sent_requests_time_out(half):
     async with serving(service, limits=replace(QUICK, idle_s=3600)) as server:
         wire = await Wire.to(server.port)
         await wire.send(half)
+        assert (await wire.answer()).status == 408
         assert await wire.closed() == b""
         assert service.calls == 0
 
