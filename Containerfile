@@ -8,7 +8,7 @@ FROM ${BASE} AS build
 # With a compiler, pip compiles the modules that every request passes.
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
 COPY . /source
-RUN python3 -m venv /opt/licraft && /opt/licraft/bin/pip install --no-cache-dir /source
+RUN python3 -m venv /opt/licraft && /opt/licraft/bin/pip install --no-cache-dir '/source[notify]'
 
 FROM ${BASE}
 COPY --from=build /opt/licraft /opt/licraft

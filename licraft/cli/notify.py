@@ -1,50 +1,177 @@
-"""`licraft notify`: sends a test message as a license server tells people of trouble."""
+"""`licraft notify`: has a license server send a test notification."""
 
 from __future__ import annotations
 
 import os
+import ssl
 import time
+from contextlib import closing, suppress
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import click
+import msgspec
 
+from licraft.cli.common.chosen_pool import PoolOptions
 from licraft.cli.common.failures import DENIED, OK, NotPossible
-from licraft.cli.common.output import printable
+from licraft.cli.common.options import pool_options
+from licraft.cli.common.output import printable, say
+from licraft.client.faults import in_words
 from licraft.clock import iso
 from licraft.configuration.loading import load_settings
-from licraft.machine.notifying import Channel, described, told, trial
-from licraft.server.lifecycle import channels_of
+from licraft.configuration.renewal import AUTHORITY, BOTH
+from licraft.configuration.settings import Settings
+from licraft.errors import LicraftError, NotAuthorized, PoolUnavailable, TextError
+from licraft.machine.notifying import deliver, destination_of, kind_of, make_test_message
+from licraft.monitoring.notices import ChannelView, NoticeList
+from licraft.server.channels import build_channels, channels_of
+from licraft.texts import read_pem, read_text, tokens
+from licraft.wire import Problem
+
+_CONNECT_S, _TEST_S = 10.0, 70.0
+_MAX_BYTES = 4 * 1024 * 1024
+_MAX_WAIT_S = 15.0
 
 
 @click.command()
 @click.option(
     "--config",
-    required=True,
     type=click.Path(path_type=Path, dir_okay=False),
-    help="The configuration file of a server (YAML).",
+    help="Test the server that has this configuration file (YAML), with its admin token.",
 )
-def notify(config: Path) -> int:
-    """Send a test to the people whom a server tells of trouble.
+@pool_options
+def notify(pool: PoolOptions, config: Path | None) -> int:
+    """Send a test notification (administrator).
 
-    `notify` in its configuration names them. The test goes out from this machine, as the
-    server's own messages do. The exit status is 1 if somebody does not get it.
+    The running server sends it through each channel under `notify` in its configuration, so the
+    test has the same user, sandbox and proxy as a real alert. With --config, this command sends
+    the test itself if that server is not running with those channels, and says so.
+
+    The exit status is 1 if a channel fails or a recipient is refused.
 
     \b
+    licraft notify
     licraft notify --config /etc/licraft/alpha.yaml
     """
+    tested = _test_pool(pool) if config is None else _test_configuration(config, pool)
+    lines = (printable(f"{_label(each)}: {each.fault or 'sent'}") for each in tested.channels)
+    pool.print(tested, "\n".join(lines))
+    return DENIED if any(each.fault for each in tested.channels) else OK
+
+
+def _test_pool(pool: PoolOptions) -> NoticeList:
+    """Test the first server that responds."""
+    reasons = []
+    for url in pool.urls:
+        server = _Server(url, [pool.token or ""], [pool.ca])
+        try:
+            server.list_channels()
+        except PoolUnavailable as error:
+            reasons.append(str(error))
+        else:
+            return server.test()
+    raise PoolUnavailable("; ".join(reasons))
+
+
+def _test_configuration(config: Path, pool: PoolOptions) -> NoticeList:
+    """Test the server of a configuration file, or else its channels from this process."""
     settings = load_settings(config, os.environ)
-    channels = channels_of(settings.notify)
+    channels = build_channels(settings.notify)
     if not channels:
-        raise NotPossible(f"{config}: `notify` names nobody: docs/operations.rst shows how")
-    message = trial(settings.pool, settings.server, iso(time.time()))
-    faults = 0
-    for channel in channels:
-        fault = told(channel, message)
-        faults += bool(fault)
-        click.echo(printable(f"{_name(channel)}: {fault or 'sent'}"))
-    return DENIED if faults else OK
+        raise NotPossible(
+            f"{config}: `notify` has no channel; docs/alerts.rst shows how to add one"
+        )
+    views = [ChannelView(kind_of(each), destination_of(each), "") for each in channels]
+    tls, peer_tls = settings.api.tls, settings.peer_tls
+    trusted = [pool.ca, config.parent / AUTHORITY, config.parent / BOTH]
+    trusted += [tls.cert if tls else None, peer_tls.ca if peer_tls else None]
+    server = _Server(settings.own.api, _admin_tokens(settings, pool.token), trusted)
+    try:
+        running = server.list_channels()
+    except PoolUnavailable as error:
+        why = f"is not running or cannot be reached ({error})"
+    except NotAuthorized:
+        why = "refuses the access token"
+    else:
+        if [(c.kind, c.to) for c in running.channels] == [(c.kind, c.to) for c in views]:
+            return server.test()
+        why = f"runs with other channels than those in {config}, until it is restarted"
+    channels = channels_of(settings.notify)
+    say(
+        f"server {settings.server} {why}. This command sends the test instead, which does not show"
+        " whether the server can: it has its own user, sandbox and proxy settings"
+    )
+    message = make_test_message(settings.pool, settings.server, iso(time.time()))
+    for view, channel in zip(views, channels, strict=True):
+        view.fault = str(deliver(channel, message) or "")
+    return NoticeList(settings.server, None, views, [])
 
 
-def _name(channel: Channel) -> str:
-    kind, to = described(channel)
-    return f"mail to {to}" if kind == "mail" else kind
+def _admin_tokens(settings: Settings, given: str | None) -> list[str]:
+    found = []
+    if settings.tokens is not None:
+        with suppress(TextError):
+            found = tokens(read_text(settings.tokens.admin), str(settings.tokens.admin))
+    return [*found, *filter(None, [given])] or [""]
+
+
+def _label(channel: ChannelView) -> str:
+    return f"mail to {channel.to}" if channel.kind == "mail" else channel.kind
+
+
+class _Server:
+    """One server's API. The client library would fail over to another server, or time out."""
+
+    def __init__(self, url: str, access_tokens: list[str], trusted: list[Path | None]) -> None:
+        self._url = url
+        self._tokens = access_tokens
+        self._token = ""
+        self._context = ssl.create_default_context()
+        self._context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+        self._context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        for path in filter(None, trusted):
+            with suppress(TextError, ValueError, ssl.SSLError):
+                self._context.load_verify_locations(cadata=read_pem(path))
+
+    def list_channels(self) -> NoticeList:
+        """Find a token that the server accepts; raises PoolUnavailable or NotAuthorized."""
+        for token in self._tokens:
+            self._token = token
+            response = self._request("GET", "/v1/notices", _CONNECT_S)
+            if isinstance(response, NoticeList):
+                return response
+            if response.status not in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+                raise PoolUnavailable(f"{self._url}: {response.detail}")
+        raise NotAuthorized(f"{self._url} requires an administrator's access token")
+
+    def test(self) -> NoticeList:
+        """Have the server send the test."""
+        response = self._request("POST", "/v1/notices/test", _TEST_S)
+        if isinstance(response, Problem) and response.retry_after:  # It has just sent one.
+            time.sleep(min(response.retry_after + 0.1, _MAX_WAIT_S))
+            response = self._request("POST", "/v1/notices/test", _TEST_S)
+        if isinstance(response, Problem):
+            if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+                raise NotAuthorized(response.detail)
+            raise (LicraftError if response.retry_after else NotPossible)(response.detail)
+        say(f"server {response.server} ran the test, with the settings that it was started with")
+        return response
+
+    def _request(self, method: str, path: str, timeout_s: float) -> NoticeList | Problem:
+        parts = urlsplit(self._url)
+        http = HTTPConnection(parts.netloc, timeout=timeout_s)
+        if parts.scheme == "https":
+            http = HTTPSConnection(parts.netloc, timeout=timeout_s, context=self._context)
+        headers = {"Authorization": f"Bearer {self._token}"} if self._token else {}
+        try:
+            with closing(http):
+                http.request(method, parts.path.rstrip("/") + path, headers=headers)
+                with http.getresponse() as response:
+                    status, body = response.status, response.read(_MAX_BYTES)
+            if status == HTTPStatus.OK:
+                return msgspec.json.decode(body, type=NoticeList)
+            return msgspec.json.decode(body, type=Problem)
+        except (OSError, HTTPException, ValueError, msgspec.MsgspecError) as error:
+            raise PoolUnavailable(f"{self._url}: {in_words(error) or 'no response'}") from error

@@ -10,9 +10,9 @@ import ipaddress
 import os
 import re
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Self
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationInfo
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, ValidationInfo, model_validator
 
 from licraft.configuration.addresses import HostPort, is_wildcard, parse_address
 from licraft.values import A_NAME, NAME, duration, number, url
@@ -112,9 +112,18 @@ def _web_address(value: object) -> str:
     return value
 
 
+def _integration_key(value: object) -> str:
+    if not isinstance(value, str) or not re.fullmatch(r"[!-~]{32}", value):
+        raise ValueError("an integration key of 32 characters")
+    return value
+
+
+WebAddress = Annotated[str, BeforeValidator(_web_address)]
+IntegrationKey = Annotated[str, BeforeValidator(_integration_key)]
 Person = Annotated[str, BeforeValidator(_person)]
 Name = Annotated[str, BeforeValidator(_name)]
 FilePath = Annotated[Path, BeforeValidator(_path)]
+PemFile = Annotated[FilePath, Field(description="a PEM file")]
 Listener = Annotated[HostPort, BeforeValidator(_address)]
 TrustedNetwork = Annotated[Network, BeforeValidator(_network)]
 
@@ -128,21 +137,21 @@ class Section(BaseModel):
 class Tls(Section):
     """A certificate and its key (PEM)."""
 
-    cert: FilePath
-    key: FilePath
+    cert: PemFile
+    key: PemFile
 
 
 class PeerTls(Tls):
     """The certificate with which servers prove who they are, and the authority that they trust."""
 
-    ca: FilePath
+    ca: PemFile
 
 
 class TokenFiles(Section):
     """The files of the access tokens: `admin` may change the pool, `client` may hold seats."""
 
-    admin: FilePath
-    client: FilePath
+    admin: Annotated[FilePath, Field(description="the file of the administrators' token")]
+    client: Annotated[FilePath, Field(description="the file of the clients' token")]
 
 
 class Api(Section):
@@ -178,21 +187,67 @@ class MailSettings(Section):
     password_file: FilePath | None = None
 
 
-class WebhookSettings(Section):
-    """The address that gets each message by a POST, and the secret by which it is signed."""
+class UrlSettings(Section):
+    """The URL of an incoming webhook. It is a secret, so it may be kept in a file."""
 
-    url: Annotated[str, BeforeValidator(_web_address)]
+    url: Annotated[WebAddress | None, Field(repr=False)] = None
+    url_file: FilePath | None = None
+
+    @model_validator(mode="after")
+    def _require_one_url(self) -> Self:
+        if (self.url is None) == (self.url_file is None):
+            raise ValueError("either `url` or `url_file`")
+        return self
+
+
+class WebhookSettings(UrlSettings):
+    """The URL that gets each message as a POST, and the secret that signs it."""
+
     secret_file: FilePath | None = None
 
 
+class PagerDutySettings(Section):
+    """The integration key of a PagerDuty service, and the URL of another region's Events API."""
+
+    key: Annotated[IntegrationKey | None, Field(repr=False)] = None
+    key_file: FilePath | None = None
+    url: Annotated[WebAddress | None, Field(repr=False)] = None
+
+    @model_validator(mode="after")
+    def _require_one_key(self) -> Self:
+        if (self.key is None) == (self.key_file is None):
+            raise ValueError("either `key` or `key_file`")
+        return self
+
+
 class Notify(Section):
-    """The channels by which a server tells of trouble that lasts."""
+    """The channels through which a server sends alerts."""
 
     after_s: Annotated[float, _duration(0, 86400), Field(alias="after")] = 120.0
     advice: bool = True
     mail: MailSettings | None = None
+    slack: UrlSettings | None = None
+    teams: UrlSettings | None = None
+    mattermost: UrlSettings | None = None
+    pagerduty: PagerDutySettings | None = None
     webhook: WebhookSettings | None = None
     command: FilePath | None = None
+    ca_file: FilePath | None = None
+
+    def secret_files(self) -> dict[str, Path]:
+        """The files with passwords, URLs and keys, by their keys in the configuration."""
+        return {
+            f"notify.{name}.{key}": path
+            for name, section in self
+            if isinstance(section, Section)
+            for key, path in section
+            if isinstance(path, Path)
+        }
+
+    def files(self) -> dict[str, Path]:
+        """All files that this section names, by their keys in the configuration."""
+        own = {f"notify.{key}": path for key, path in self if isinstance(path, Path)}
+        return self.secret_files() | own
 
 
 class Log(Section):
@@ -210,9 +265,9 @@ class Settings(Section):
     """
 
     pool: Name
-    server: Name
+    server: Annotated[Name, Field(description="this server's name, one of `servers`")]
     join: bool = False
-    data_dir: FilePath
+    data_dir: Annotated[FilePath, Field(description="a directory for this server alone")]
     api: Api
     servers: Annotated[list[ServerEntry], Field(min_length=1, max_length=MAX_SERVERS)]
     peer_listen: Listener | None = None

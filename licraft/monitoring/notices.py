@@ -1,4 +1,4 @@
-"""The ways by which a pool tells people of trouble, and the trouble that it tells."""
+"""The bodies that list a pool's notification channels and the alerts that it has raised."""
 
 from __future__ import annotations
 
@@ -6,7 +6,10 @@ from msgspec import Struct
 
 
 class ChannelView(Struct):
-    """A way to tell people, without its secrets: `kind` is mail, webhook or command."""
+    """A notification channel without its secrets, and why it is failing, if it is.
+
+    `kind` is mail, slack, teams, mattermost, pagerduty, webhook or command.
+    """
 
     kind: str
     to: str
@@ -14,13 +17,14 @@ class ChannelView(Struct):
 
 
 class NoticeView(Struct):
-    """A trouble that lasts, or advice of this week. One that is `over` is still to be told."""
+    """An open alert, this week's advice, or an alert that is `over` and still has to be sent."""
 
     text: str
     since: str
     over: bool
     advice: bool
     told: bool
+    code: str = ""
 
 
 class NoticeList(Struct):

@@ -15,11 +15,10 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from licraft.configuration.settings import Notify, Settings
+from licraft.configuration.settings import Settings
 from licraft.core.commands import Member
 from licraft.errors import DataError, DiskError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
-from licraft.machine.notifying import Channel, Mail, Program, Webhook
 from licraft.machine.timers import until_next
 from licraft.machine.waiting import PATIENCE_S, NotThereYet
 from licraft.replication.copied_data import was_copied
@@ -37,6 +36,7 @@ from licraft.replication.pysyncobj_engine import (
     stop_process,
 )
 from licraft.server.administration.own_process import OwnProcess
+from licraft.server.channels import channels_of
 from licraft.server.config import ServerConfig
 from licraft.server.license_server import LicenseServer
 from licraft.server.log.replicated_state import ReplicatedState
@@ -100,6 +100,7 @@ async def start_server(settings: Settings) -> RunningServer:
     It starts without the files of vendor keys and the license file, if they do not exist yet.
     """
     logging.root.addHandler(_PROCESS)
+    channels = channels_of(settings.notify)
     _prepare(settings.data_dir)
     is_new = not (settings.data_dir / JOURNAL_NAME).exists()
     log.info("data_dir %s %s", settings.data_dir, "is new" if is_new else "has data")
@@ -123,7 +124,7 @@ async def start_server(settings: Settings) -> RunningServer:
         usage_keep_s=settings.usage_keep_s,
         usage_names=settings.usage_names,
         listens_there=settings.listens_there,
-        channels=channels_of(settings.notify),
+        channels=channels,
         notify_after_s=settings.notify.after_s,
         notify_advice=settings.notify.advice,
     )
@@ -220,23 +221,6 @@ async def collect_garbage() -> None:
     finally:
         gc.enable()
         gc.unfreeze()
-
-
-def channels_of(notify: Notify) -> tuple[Channel, ...]:
-    """The ways in which a configuration has people told of trouble."""
-    found: list[Channel] = []
-    if (mail := notify.mail) is not None:
-        here = mail.server.host in ("localhost", "127.0.0.1", "::1")
-        security = mail.security or ("none" if here else "starttls")
-        to, server = tuple(mail.to), mail.server
-        found.append(
-            Mail(to, mail.sender, server.host, server.port, security, mail.user, mail.password_file)
-        )
-    if notify.webhook is not None:
-        found.append(Webhook(notify.webhook.url, notify.webhook.secret_file))
-    if notify.command is not None:
-        found.append(Program(notify.command))
-    return tuple(found)
 
 
 def _stop_if_failed(ticking: asyncio.Task[None]) -> None:

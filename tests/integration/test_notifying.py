@@ -1,86 +1,282 @@
 """Messages reach a real SMTP server, a real HTTP server and a program."""
 
 import base64
-import hashlib
 import hmac
 import json
 import os
+import select
+import signal
+import ssl
+import time
+from email.utils import formatdate
 
 import pytest
+from aiosmtpd.controller import Controller
+from aiosmtpd.smtp import AuthResult
+from support.notifications import Box, alert, message, self_signed
 from support.processes import free_ports
 
-from licraft.machine.notifying import Mail, Message, Program, Webhook, told
-
-BEGUN = Message("acme.17.ab", "acme", "alpha", "server gâmma is down", "2026-12-24T20:00:00Z")
-SECRET = base64.b64encode(b"a secret of 24 bytes ...")
+from licraft.configuration.settings import Notify
+from licraft.machine.notifying import Mail, Program, Webhook, command, deliver, mail
+from licraft.server.channels import channels_of
 
 pytest_plugins = ["support.recipients"]
 
+DOWN = message(alert("server gâmma is down", code="server_down", subject="gâmma", fix="start it"))
+HOSTILE_NAMES = [
+    "ann\r\nBcc: eve@example.com",
+    "ann\x1b[2J\u2028\x85\x00",
+    "=?utf-8?q?bob=0D=0AX-Extra:_1?=",
+    "==??utf-8?b?DQpYOiAx?=",
+]
+
+
+def mail_to(box, *to, security="none", **more):
+    return Mail(to, "licraft@example.com", "127.0.0.1", box.port, security, **more)
+
+
+def script(tmp_path, text):
+    path = tmp_path / "tell"
+    path.write_text(f"#!/bin/sh\n{text}\n")
+    path.chmod(0o755)
+    return Program(path)
+
 
 def test_mail(box):
-    people = ("ann@example.com", "bob@example.com")
-    mail = Mail(people, "licraft@example.com", "127.0.0.1", box.port, "none")
-    assert told(mail, BEGUN) == ""
+    assert deliver(mail_to(box, "ann@example.com", "bob@example.com"), DOWN) is None
     ((to, got),) = box.mails
     assert to == ["ann@example.com", "bob@example.com"]
     assert got["subject"] == "licraft acme: server gâmma is down"
-    assert got["message-id"] == "<acme.17.ab@licraft>"
-    first, _, second, *_ = got.get_content().splitlines()
-    assert first == "server gâmma is down"
-    assert second.startswith("since 2026-12-24T20:00:00Z, told by")
+    assert got["message-id"] == f"<{DOWN.id}@licraft>"
+    assert got.get_content().splitlines()[:2] == ["server gâmma is down", "Fix: start it"]
 
 
-def test_a_mail_that_is_refused_is_a_fault(box):
-    mail = Mail(("ann@example.com",), "licraft@example.com", "127.0.0.1", box.port, "starttls")
-    assert "STARTTLS" in told(mail, BEGUN)
+def test_related_alerts_share_a_mail_that_names_their_fix_once(box):
+    expiring = [alert(f"{name} expires", fix="licraft renew") for name in ("a", "b")]
+    alerts = message(*expiring, alert("c has expired", severity="critical", fix="licraft renew"))
+    assert deliver(mail_to(box, "ann@example.com"), alerts) is None
+    ((_, got),) = box.mails
+    assert got["subject"] == "licraft acme: c has expired (and 2 more)"
+    lines = ["c has expired", "a expires", "b expires", "Fix: licraft renew", ""]
+    assert got.get_content().splitlines()[:5] == lines
+
+
+def test_a_relay_without_starttls_gets_no_mail_and_the_error_names_the_setting(box):
+    error = deliver(mail_to(box, "ann@example.com", security="starttls"), DOWN)
+    assert "security: none" in str(error)
     assert box.mails == []
 
 
-def test_a_line_break_in_a_trouble_adds_no_header(box):
-    mail = Mail(("ann@example.com",), "licraft@example.com", "127.0.0.1", box.port, "none")
-    odd = Message("1", "acme", "alpha", "odd\r\nBcc: eve@example.com", "today")
-    assert told(mail, odd) == ""
+@pytest.mark.parametrize(
+    ("to", "delivered", "retry_to"),
+    [
+        (("ann", "gone"), ["ann"], ()),
+        (("ann", "gone", "grey"), ["ann"], ("grey",)),
+        (("gone", "grey"), [], ("grey",)),
+        (("gone",), [], ()),
+        (("ann", "closing", "bob"), [], ("ann", "closing", "bob")),
+    ],
+)
+def test_refused_recipients_are_named_and_only_deferred_ones_are_retried(
+    box, to, delivered, retry_to
+):
+    box.replies = {"gone@x": "550 no such user", "grey@x": "450 later", "closing@x": "421 bye"}
+    error = deliver(mail_to(box, *(f"{name}@x" for name in to)), DOWN)
+    assert [each for got, _ in box.mails for each in got] == [f"{name}@x" for name in delivered]
+    assert error.retry_to == tuple(f"{name}@x" for name in retry_to)
+    assert error.final == (not retry_to)
+    assert ("gone@x was refused (550 no such user)" in str(error)) == ("gone" in to)
+    assert "ann@x" not in str(error)
+
+
+@pytest.mark.parametrize(("reply", "final"), [("554 spam", True), ("451 try later", False)])
+def test_only_a_5xx_reply_is_final(box, reply, final):
+    box.data_reply = reply
+    error = deliver(mail_to(box, "ann@example.com"), DOWN)
+    assert (reply in str(error), error.final) == (True, final)
+
+
+def test_an_accepted_mail_is_no_failure_though_the_server_is_slow_and_rude(box, monkeypatch):
+    box.scan_s, box.quit_reply = 0.5, "421 go away"
+    original = mail._PatientSmtp.data
+
+    def data(smtp, text):  # Until here a loaded machine may take its time.
+        smtp.sock.settimeout(0.1)
+        return original(smtp, text)
+
+    monkeypatch.setattr(mail._PatientSmtp, "data", data)
+    assert deliver(mail_to(box, "ann@example.com"), DOWN) is None
+
+
+@pytest.mark.filterwarnings("ignore:Session.login_data", "ignore:Requiring AUTH")
+@pytest.mark.parametrize(
+    ("security", "excluded"), [("starttls", []), ("starttls", ["PLAIN"]), ("tls", [])]
+)
+def test_mail_with_a_private_ca_and_a_password_in_utf_8(tmp_path, security, excluded):
+    cert, key = self_signed(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(cert, key)
+    password = tmp_path / "password"
+    password.write_text("Grüße\n")
+    box = Box()
+    (box.port,) = free_ports(1)
+    server = Controller(
+        box,
+        hostname="127.0.0.1",
+        port=box.port,
+        authenticator=lambda *a: AuthResult(
+            success=a[-1] == (b"ann", "Grüße".encode()), handled=False
+        ),
+        auth_required=True,
+        auth_require_tls=False,
+        auth_exclude_mechanism=excluded,
+        **{"ssl_context" if security == "tls" else "tls_context": context},
+    )
+    server.start()
+    try:
+        login = {"security": security, "user": "ann", "password_file": password}
+        assert "certificate verify failed" in str(deliver(mail_to(box, "a@x", **login), DOWN))
+        trusting = mail_to(box, "a@x", ca_file=cert, **login)
+        assert deliver(trusting, DOWN) is None
+        password.write_text("Grüsse\n")
+        assert deliver(trusting, DOWN).final
+    finally:
+        server.stop()
+    assert len(box.mails) == 1
+
+
+@pytest.mark.parametrize(
+    ("server", "security"), [("mx:465", "tls"), ("mx:587", "starttls"), ("localhost:25", "none")]
+)
+def test_the_default_security_suits_the_server(server, security):
+    notify = Notify.model_validate({"mail": {"to": ["a@x"], "from": "b@x", "server": server}})
+    assert channels_of(notify)[0].security == security
+
+
+@pytest.mark.parametrize("name", HOSTILE_NAMES)
+def test_a_name_stays_one_line_of_text_in_every_channel(box, hook, tmp_path, name):
+    odd = message(alert(f"{name} left", subject=name, params={"who": name}, fix=name), pool=name)
+    program = script(tmp_path, '{ cat; echo "$LICRAFT_POOL"; } > "$0.got"')
+    for channel in (mail_to(box, "ann@example.com"), Webhook(hook.url), program):
+        assert deliver(channel, odd) is None
     ((to, got),) = box.mails
     assert to == ["ann@example.com"]
-    assert got["bcc"] is None
+    assert not {"bcc", "x-extra", "x"} & {header.lower() for header in got}
+    data = json.loads(hook.got[0][1])["data"]
+    lines = (tmp_path / "tell.got").read_text().removesuffix("\n").split("\n")
+    assert len(lines) == 3
+    (sent,) = data["alerts"]
+    posted = data["text"], data["pool"], sent["subject"], sent["params"]["who"], sent["fix"]
+    for text in (str(got["subject"]), *posted, *lines):
+        assert text.isprintable()
+        assert "=?" not in text
 
 
 def test_a_webhook_is_signed_as_its_libraries_expect(hook, tmp_path):
-    secret = tmp_path / "webhook.secret"
-    secret.write_text(f"whsec_{SECRET.decode()}\n")
-    over = Message("acme.17.ab.over", "acme", "alpha", "server gamma is down", "today", over=True)
-    assert told(Webhook(hook.url, secret), over) == ""
+    key, secret = b"a secret of 24 bytes ...", tmp_path / "webhook.secret"
+    secret.write_text(f"whsec_{base64.b64encode(key).decode()}\n")
+    over = message(alert("gamma is down", time="2026-12-24T21:00:00Z"), state="over")
+    assert deliver(Webhook(hook.url, secret), over) is None
     ((headers, body),) = hook.got
     signed = f"{headers['Webhook-Id']}.{headers['Webhook-Timestamp']}.".encode() + body
-    expected = hmac.new(base64.b64decode(SECRET), signed, hashlib.sha256).digest()
-    assert headers["Webhook-Signature"] == f"v1,{base64.b64encode(expected).decode()}"
-    assert headers["Webhook-Id"] == "acme.17.ab.over"
-    assert json.loads(body)["type"] == "trouble.over"
-    assert json.loads(body)["data"]["text"] == "server gamma is down"
+    signature = base64.b64encode(hmac.digest(key, signed, "sha256")).decode()
+    assert headers["Webhook-Signature"] == f"v1,{signature}"
+    assert "." not in headers["Webhook-Id"]
+    assert headers["User-Agent"].startswith("licraft/")
+    sent = json.loads(body)
+    assert (sent["type"], sent["timestamp"]) == ("trouble.over", "2026-12-24T21:00:00Z")
+    assert sent["data"]["text"] == "gamma is down"
+    assert "over: gamma is down" in sent["text"]
 
 
-@pytest.mark.parametrize("status", [302, 404, 500])
-def test_a_webhook_that_does_not_take_a_message_is_a_fault(hook, status):
+def test_a_webhook_gets_the_structured_alert_from_a_url_in_a_file(hook, tmp_path):
+    (tmp_path / "url").write_text(hook.url.replace("//", "//ann:s3%40cret@") + "\n")
+    assert deliver(Webhook(tmp_path / "url"), DOWN) is None
+    ((headers, body),) = hook.got
+    assert headers["Authorization"] == f"Basic {base64.b64encode(b'ann:s3@cret').decode()}"
+    (sent,) = json.loads(body)["data"]["alerts"]
+    assert (sent["code"], sent["subject"], sent["fix"]) == ("server_down", "gâmma", "start it")
+
+
+@pytest.mark.parametrize(
+    ("status", "final"), [(302, True), (400, True), (410, True), (429, False), (500, False)]
+)
+def test_which_http_statuses_are_retried(hook, status, final):
     hook.answers = status
-    assert told(Webhook(hook.url), BEGUN) == f"127.0.0.1: it answered with status {status}"
-    assert len(hook.got) == 1
+    error = deliver(Webhook(hook.url), DOWN)
+    assert str(error).startswith(f"127.0.0.1: HTTP status {status}")
+    assert (error.final, len(hook.got)) == (final, 1)
+
+
+@pytest.mark.parametrize(
+    ("header", "seconds"),
+    [("120", 120), ("9" * 400, 3600), ("-1", 0), ("soon", 0), (formatdate(0, usegmt=True), 0)],
+)
+def test_retry_after(hook, header, seconds):
+    hook.answers, hook.headers = 429, {"Retry-After": header}
+    assert deliver(Webhook(hook.url), DOWN).retry_after_s == seconds
+
+
+def test_retry_after_may_be_a_date(hook):
+    hook.answers, hook.headers = 503, {"Retry-After": formatdate(time.time() + 9000, usegmt=True)}
+    assert deliver(Webhook(hook.url), DOWN).retry_after_s == 3600
+
+
+def test_an_error_has_the_receivers_reason_but_no_secret_of_the_url(hook):
+    hook.respond = lambda request, _: (404, f"no_service\n{request.path} {request.headers}")
+    url = hook.url.replace("//", "//ann:s3cret@") + "/T0KEN?sig=s1gn%2Fature"
+    error = str(deliver(Webhook(url), DOWN))
+    assert "no_service" in error
+    assert not any(secret in error for secret in ("s3cret", "T0KEN", "s1gn", "ature", "YW5u"))
+
+
+@pytest.mark.parametrize(
+    "url", ["http://127.0.0.1:{}/s3cret", "http://ann:s3cret/x@127.0.0.1:{}/", "http://[s3cret/{}"]
+)
+def test_a_url_that_cannot_be_used_is_not_quoted(url):
+    channel = Webhook(url.format(*free_ports(1)))
+    assert "s3cret" not in f"{deliver(channel, DOWN).args} {channel}"
+
+
+def test_a_secret_that_was_pasted_as_a_path_is_not_quoted(hook, tmp_path):
+    error = deliver(Webhook(hook.url, tmp_path / "s3cret"), DOWN)
+    assert str(error) == "`secret_file`: cannot be read: No such file or directory"
 
 
 def test_a_program_gets_the_message(tmp_path):
-    program = tmp_path / "tell"
-    script = '{ echo "$LICRAFT_NOTICE_STATE $LICRAFT_POOL"; cat; } > "$0.got"'
-    program.write_text(f"#!/bin/sh\n{script}\n")
-    program.chmod(0o755)
-    assert told(Program(program), BEGUN) == ""
-    assert (tmp_path / "tell.got").read_text() == "begun acme\nserver gâmma is down\n"
-    program.write_text("#!/bin/sh\necho no paper >&2; exit 3\n")
-    assert told(Program(program), BEGUN) == f"{program}: it ended with status 3: no paper"
-    os.remove(program)
-    assert "No such file" in told(Program(program), BEGUN)
+    variables = "$LICRAFT_NOTICE_STATE $LICRAFT_POOL $LICRAFT_NOTICE_SEVERITY $LICRAFT_NOTICE_CODES"
+    program = script(tmp_path, f'{{ echo "{variables}"; cat; }} > "$0.got"')
+    assert deliver(program, DOWN) is None
+    got = (tmp_path / "tell.got").read_text()
+    assert got == "begun acme warning server_down\nserver gâmma is down\nFix: start it\n"
+    script(tmp_path, "echo no paper >&2; exit 3")
+    assert str(deliver(program, DOWN)) == f"{program.path} exited with status 3: no paper"
+    program.path.unlink()
+    assert "No such file" in str(deliver(program, DOWN))
 
 
-def test_the_secret_part_of_a_webhooks_url_is_in_no_message():
-    (port,) = free_ports(1)
-    assert told(Webhook(f"http://127.0.0.1:{port}/hooks/s3cret"), BEGUN) == (
-        "127.0.0.1: Connection refused"
-    )
+def test_a_program_need_not_read_a_long_message(tmp_path):
+    long = message(*(alert(f"{n} {'x' * 900}") for n in range(200)))
+    assert deliver(script(tmp_path, "exit 0"), long) is None
+
+
+def test_a_program_that_leaves_a_child_has_succeeded(tmp_path):
+    assert deliver(script(tmp_path, 'sleep 600 & echo $! > "$0.pid"'), DOWN) is None
+    os.kill(int((tmp_path / "tell.pid").read_text()), signal.SIGKILL)
+
+
+def test_a_timeout_kills_the_children_of_a_program_too(tmp_path, monkeypatch):
+    os.mkfifo(fifo := tmp_path / "tell.fifo")
+    program = script(tmp_path, '(echo started; exec sleep 600) > "$0.fifo" & wait')
+    with open(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as child:
+        original = command.subprocess.Popen.wait
+
+        def wait(process, timeout=None):  # The timeout starts once the child runs.
+            select.select([child], [], [], 60)
+            return original(process, timeout and 0.1)
+
+        monkeypatch.setattr(command.subprocess.Popen, "wait", wait)
+        assert "was killed" in str(deliver(program, DOWN))
+        assert child.read() == b"started\n"
+        assert select.select([child], [], [], 60)[0], "the child still holds the FIFO open"
+        assert child.read() == b""

@@ -2,7 +2,7 @@
 
 import pytest
 
-from licraft.machine.notifying import Mail, NotTold
+from licraft.machine.notifying import DeliveryError, Mail
 from licraft.pool_bodies import PoolSettings
 from licraft.testing import InProcessPool
 from licraft.wire import CheckoutRequest
@@ -18,12 +18,12 @@ class People:
 
     def tell(self, message):
         if self.away:
-            raise NotTold("they are away")
+            raise DeliveryError("they are away")
         self.got.append(message)
         self.on_message()
 
     def heard(self):
-        return [message.headline for message in self.got]
+        return [line for message in self.got for line in message.lines]
 
 
 @pytest.fixture
@@ -88,7 +88,7 @@ async def test_a_leader_that_dies_after_sending_leaves_a_repetition_with_the_sam
         line = f"server {other}: old.yaml is odd"
         await pool.until(lambda: people.heard().count(line) == 2, within_s=180.0)
         await pool.advance(120.0)
-        ids = [message.id for message in people.got if message.headline == line]
+        ids = [alert.id for message in people.got for alert in message.alerts if alert.text == line]
         assert len(ids) == 2
         assert len(set(ids)) == 1
 
@@ -167,16 +167,16 @@ async def test_a_muted_topic_is_not_told_until_it_is_wanted_again(people):
         await pool.install({"cad": 6})
         await pool.server("beta").set_pool(PoolSettings(muted=["files"]))
         pool.server("gamma").note_files(["old.yaml is odd"])
-        await pool.server("beta").drain("beta", on=True)
+        pool.crash("beta")
         await pool.advance(60.0)
-        (drained,) = people.heard()
-        assert drained.startswith("server beta is being drained")
+        (down,) = people.heard()
+        assert down.startswith("server beta is down")
         assert "server gamma: old.yaml is odd" in pool.server("alpha").pool().trouble
 
         # Trouble that lasts is not called over when its topic is muted.
         await pool.server("alpha").set_pool(PoolSettings(muted=["servers"]))
         await pool.advance(60.0)
-        assert people.heard() == [drained, "server gamma: old.yaml is odd"]
+        assert people.heard() == [down, "server gamma: old.yaml is odd"]
         assert pool.server("gamma").notices.listed().muted == ["servers"]
 
 
@@ -241,7 +241,7 @@ async def test_the_next_server_of_a_minority_repeats_its_notice_with_the_same_id
         assert (first.server, second.server, first.id) == ("delta", "epsilon", second.id)
 
 
-async def test_a_server_whose_network_was_gone_tells_afterwards(people):
+async def test_a_server_whose_network_was_gone_sends_only_the_resolution(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
         people.away = True
@@ -251,7 +251,7 @@ async def test_a_server_whose_network_was_gone_tells_afterwards(people):
         await pool.advance(120.0)
         people.away = False
         await pool.advance(300.0)
-        assert [message.state for message in of_majority(people)] == ["begun", "over"]
+        assert [message.state for message in of_majority(people)] == ["over"]
         assert pool.server("gamma").pool().trouble == []
 
 

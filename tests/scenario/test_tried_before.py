@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from licraft.machine.notifying import Mail, NotTold, Webhook
+from licraft.machine.notifying import DeliveryError, Mail, Webhook
 from licraft.testing import InProcessPool
 from licraft.wire import CheckoutRequest, ClientInfo, PolicyRequest
 
@@ -30,7 +30,7 @@ class Inbox:
 
     def tell(self, message):
         if self.fault:
-            raise NotTold(self.fault)
+            raise DeliveryError(self.fault)
         self.got.append(message.text)
 
 
@@ -40,7 +40,7 @@ async def test_a_test_message_goes_by_each_channel_and_not_in_a_row():
         notices = pool.server("alpha").notices
         assert [channel.fault for channel in (await notices.test()).channels] == ["", "it is full"]
         assert (await notices.test()).status == 409
-        assert got == ["this is a test: so you will be told of trouble"]
+        assert got == ["test notification from server alpha"]
 
 
 async def test_channels_are_shown_without_their_secrets():

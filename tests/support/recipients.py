@@ -1,26 +1,13 @@
 """A real SMTP server and a real HTTP server, which keep the messages that come."""
 
-import email
-from email.policy import default
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from threading import Thread
 
 import pytest
 from aiosmtpd.controller import Controller
 
+from support.notifications import Box
 from support.processes import free_ports
-
-
-class Box:
-    """Keeps the mail that comes."""
-
-    def __init__(self):
-        self.mails = []
-
-    async def handle_DATA(self, server, session, envelope):
-        mail = email.message_from_bytes(envelope.content, policy=default)
-        self.mails.append((envelope.rcpt_tos, mail))
-        return "250 taken"
 
 
 @pytest.fixture
@@ -39,15 +26,20 @@ def hook():
         def do_POST(self):
             body = self.rfile.read(int(self.headers["content-length"]))
             server.got.append((dict(self.headers.items()), body))
-            self.send_response(server.answers)
-            self.send_header("location", "/elsewhere")
+            status, text = server.respond(self, body)
+            self.send_response(status)
+            for name, value in server.headers.items():
+                self.send_header(name, value)
             self.end_headers()
+            self.wfile.write(text.encode())
 
         def log_message(self, *_):
             pass
 
     server = HTTPServer(("127.0.0.1", 0), Hook)
     server.got, server.answers = [], 204
+    server.headers = {"location": "/elsewhere"}
+    server.respond = lambda request, body: (server.answers, "")
     server.url = f"http://127.0.0.1:{server.server_port}/hooks/licraft"
     Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
     yield server

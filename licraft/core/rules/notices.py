@@ -1,32 +1,50 @@
-"""Notes which trouble people are told of (see `core.notices`)."""
+"""Records alerts and the progress of their notifications (see `core.notices`)."""
 
 from __future__ import annotations
 
 from licraft.core.events import Event
-from licraft.core.notices import Notice
+from licraft.core.notices import Notice, Receipt
 from licraft.core.outcomes import DONE, Outcome
 from licraft.core.rules.registry import applies
 from licraft.core.site_commands import NoteTrouble
 from licraft.core.state import PoolState
 
 MAX_NOTICES = 200
+DETAILS_SINCE = 4
+"""The state version from which notices have details and each channel's progress."""
 
 
 @applies(NoteTrouble)
 def note_trouble(state: PoolState, command: NoteTrouble, events: list[Event]) -> Outcome:
-    """Note trouble that has begun or is over, and notices that were sent."""
+    """Record raised and resolved alerts, and the notifications that were sent."""
     notices = state.notices
+    if state.version < DETAILS_SINCE:  # A snapshot would lose the newer fields.
+        command = NoteTrouble(command.server, command.begun, command.over, command.told)
+    details = {each.key: each for each in command.details}
     for key, text in command.begun:
         if key in notices or len(notices) < MAX_NOTICES:
-            notices[key] = Notice(text, state.index, state.time_s)
+            notices[key] = Notice(
+                text, state.index, state.time_s, details=details.get(key), changed_s=command.time_s
+            )
     for key in command.over:
-        if key in notices:
-            notices[key].over = True
+        if (notice := notices.get(key)) is not None and not notice.over:
+            notice.over, notice.changed_s, notice.progress = True, command.time_s, {}
+    for receipt in command.receipts:
+        _note_receipt(notices.get(receipt.key), receipt)
     for key, was_over in command.told:
-        if key not in notices:
+        if (notice := notices.get(key)) is None:
             continue
-        if was_over and notices[key].over:
+        if not was_over:
+            notice.told = True
+            if not notice.over:
+                notice.progress = {}
+        elif notice.over:
             del notices[key]
-        elif not was_over:
-            notices[key].told = True
     return DONE
+
+
+def _note_receipt(notice: Notice | None, receipt: Receipt) -> None:
+    if notice is None or (notice.index, notice.over) != (receipt.index, receipt.over):
+        return  # The alert has changed since this notification was sent.
+    if notice.due and notice.progress.get(receipt.channel) != ():
+        notice.progress[receipt.channel] = receipt.retry_to

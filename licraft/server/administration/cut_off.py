@@ -1,60 +1,62 @@
-"""The notices of a server that is no part of a working pool: no leader can tell of it.
+"""The alert of a server that is not part of a working pool, which no leader can send.
 
-Of the servers that still hear each other only the first tells. Nothing can be committed, so it
-alone knows its messages: after a restart it tells lasting trouble again, and not its end.
+Of the servers that still reach each other, only the first sends it. Nothing can be committed, so
+that server alone knows of it: after a restart it sends the alert again, and misses its resolution.
 """
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 
 from licraft.clock import iso
-from licraft.machine.notifying import Message
+from licraft.monitoring import alerts
+from licraft.pool_bodies import Concern
 from licraft.replication.engine import EngineStatus
+from licraft.server.administration.outbox import Notification, alert_of
 from licraft.server.log.here import Here
 
-_LEAST_S = 15.0
-"""A start or an election is no trouble, however soon people want to be told."""
-_MOST = 10
-"""Of the messages that no channel takes, the latest so many are kept."""
+_MIN_DELAY_S = 15.0
+"""A start or an election is no alert, however short `notify.after` is."""
 
 
 class CutOff:
-    """Makes a message when one server has been cut off for a while, and one when it is back."""
+    """Raises an alert when this server has been cut off for a while, and resolves it."""
 
-    def __init__(self, here: Here, line: Callable[[], str]) -> None:
-        """`line` says why the server is cut off, and is empty if it is not."""
+    def __init__(self, here: Here, find_alert: Callable[[], Concern | None]) -> None:
+        """`find_alert` says why the server is cut off, if it is."""
         self._here = here
-        self._line = line
-        self._since_s: float | None = None
-        self._begun: Message | None = None
-        self.due: deque[Message] = deque(maxlen=_MOST)
-        """The messages to send, the oldest first."""
+        self._find_alert = find_alert
+        self._changed_s: float | None = None
+        self._latest: Notification | None = None
 
-    def look(self, status: EngineStatus) -> None:
-        """Add a message if there is news."""
-        here, line = self._here, self._line()
-        if bool(line) == (self._begun is not None):
-            self._since_s = None
-            return
-        if self._since_s is None:
-            self._since_s = here.now()
-        lasted_s = here.now() - self._since_s
-        if lasted_s < max(_LEAST_S, here.config.notify_after_s):
-            return
-        if self._begun is not None:
-            self.due.append(replace(self._begun, id=f"{self._begun.id}.over", over=True))
-            self._begun = self._since_s = None
-        elif "servers" not in here.state.muted and self._is_first(status):
+    def check(self, status: EngineStatus) -> Notification | None:
+        """The latest notification, if there has been one."""
+        here, latest, concern = self._here, self._latest, self._find_alert()
+        if concern is not None and not alerts.is_alert(concern):
+            concern = None
+        is_raised = latest is not None and latest.state == "begun"
+        if (concern is not None) == is_raised:
+            self._changed_s = None
+            return latest
+        if self._changed_s is None:
+            self._changed_s = here.now()
+        lasted_s = here.now() - self._changed_s
+        if lasted_s < max(_MIN_DELAY_S, here.config.notify_after_s):
+            return latest and replace(latest, on_hold=True)
+        time = iso(here.clock.wall() - lasted_s)
+        if concern is None and latest is not None:
+            alert = replace(latest.alert, id=f"{latest.alert.id}.over", time=time)
+            self._latest, self._changed_s = Notification("over", alert), None
+        elif concern and concern.topic not in here.state.muted and self._is_first(status):
             pool = here.config.pool
             # Servers that were cut off together agree in these numbers; one grows before a return.
             id = f"{pool}.cut-off.{status.term}.{here.state.membership}"
-            since = iso(here.clock.wall() - lasted_s)
-            self._begun = Message(id, here.state.shown_as or pool, here.name, line, since)
-            self._since_s = None
-            self.due.append(self._begun)
+            alert = alert_of(pool, concern, id, time, time)
+            if concern.code == "quorum_lost":  # One incident, whichever server reports it.
+                alert = replace(alert, key=f"{pool}.{concern.code}")
+            self._latest, self._changed_s = Notification("begun", alert), None
+        return self._latest
 
     def _is_first(self, status: EngineStatus) -> bool:
         me = self._here.name

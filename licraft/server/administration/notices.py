@@ -1,221 +1,312 @@
-"""Tells people of the pool's trouble: each once when it has begun, and once when it is over.
+"""Notifies people of each alert once when it is raised, and once when it is resolved.
 
-The leader does, by an event and by the channels in its configuration. The replicated state knows
-the notices. So a new leader goes on where the last one was; only a message that had just been sent
-may come a second time, with the same id. `cut_off` has the trouble that no leader can tell.
+The leader raises and resolves alerts, and sends them through the channels in its configuration.
+The notices and each channel's progress are replicated, so a new leader continues where the last one
+stopped. Only a message that was in flight may be sent twice, with the same ID. `cut_off` covers
+the alerts that no leader can send.
 
-Advice is told at most once a week for each topic, and its end is not. Nothing new is told on a
-topic that administrators have muted.
+Advice is sent at most once a week for each topic, and is not resolved.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from hashlib import sha256
 
+from msgspec.structs import replace
+
 from licraft.clock import iso
-from licraft.core.notices import Notice
-from licraft.core.outcomes import Code
+from licraft.core.notices import Notice, Receipt
+from licraft.core.outcomes import DONE, Code
+from licraft.core.rules.notices import DETAILS_SINCE, MAX_NOTICES
 from licraft.core.site_commands import NoteTrouble
-from licraft.core.state import ServerStatus
 from licraft.errors import ProposalError
-from licraft.machine.notifying import Channel, Message, described, trial
+from licraft.machine.notifying import (
+    DeliveryError,
+    State,
+    destination_of,
+    kind_of,
+    make_test_message,
+    name_channels,
+)
+from licraft.monitoring import alerts, legacy_alerts
 from licraft.monitoring.events import EventKind
 from licraft.monitoring.notices import ChannelView, NoticeList, NoticeView
-from licraft.monitoring.troubles import is_more_urgent, key_of, may_last, topic_of
 from licraft.pool_bodies import Concern
 from licraft.replication.engine import EngineStatus
+from licraft.server.administration.alert_changes import (
+    MAX_CHANGES,
+    Comparison,
+    Debouncer,
+    Raised,
+    compare,
+    concern_of,
+    keys_to_evict,
+)
 from licraft.server.administration.cut_off import CutOff
-from licraft.server.administration.outbox import Outbox
+from licraft.server.administration.outbox import ChannelQueue, Notification, alert_of
 from licraft.server.events.stream import Events
 from licraft.server.log.here import Here
 from licraft.wire import Problem
 
 log = logging.getLogger(__name__)
 
-_LOOK_S = 5.0
-_RETRY_S = 60.0
-_TEST_S = 10.0
-"""The least time from one test message to the next."""
-_MOST = 50
-"""So many begin and end by one command."""
-_ADVICE = "advice: "
-"""The beginning of the key of advice."""
-_ADVISED_S = 7 * 86_400
+_CHECK_S = 5.0
+_TEST_INTERVAL_S = 10.0
+_CHANNEL_CODES = ("channel_failing", "recipient_refused")
 
-Lines = Callable[[], Sequence[Concern]]
+Concerns = Callable[[], Sequence[Concern]]
 
 
 class Notices:
-    """Tells the trouble of the pool while this server leads, and its own while it is cut off."""
+    """Sends the pool's alerts while this server leads, and its own while it is cut off."""
 
     def __init__(
-        self, here: Here, events: Events, trouble: Lines, advice: Lines, cut_off: Callable[[], str]
+        self,
+        here: Here,
+        events: Events,
+        trouble: Concerns,
+        advice: Concerns,
+        cut_off: Callable[[], Concern | str | None],
     ) -> None:
         self._here = here
         self._events = events
         self._trouble = trouble
         self._advice = advice if here.config.notify_advice else list
-        self._due_s = float("-inf")
-        self._changed_s: dict[tuple[str, bool], float] = {}
-        """Since when a trouble is there, or has gone; not yet noted."""
-        self._telling: asyncio.Task[None] | None = None
-        self._cut_off = CutOff(here, cut_off)
-        self._outbox = Outbox(here)
-        self.faults = self._outbox.faults
-        """Why channels take no messages."""
-        self._test_due_s = float("-inf")
+        self._cut_off = CutOff(here, lambda: _structured(cut_off()))
+        self._queues = {
+            name: ChannelQueue(here, name, channel, self._check_soon)
+            for name, channel in name_channels(here.config.channels).items()
+        }
+        self._raising = Debouncer(here.config.notify_after_s)
+        self._resolving = Debouncer(here.config.notify_after_s)
+        self._committing: asyncio.Task[None] | None = None
+        self._reported_channels: set[str] = set()
+        self._due_s = self._test_due_s = float("-inf")
+
+    @property
+    def faults(self) -> list[DeliveryError]:
+        """Why channels are failing."""
+        return [queue.error for queue in self._queues.values() if queue.error]
+
+    def channel_alerts(self) -> list[Concern]:
+        """An alert for each failing channel. It stays until a message gets through."""
+        stored = self._open_channel_alerts().values()
+        found: list[Concern] = []
+        for name, queue in self._queues.items():
+            if (error := queue.error) is None:
+                found += (c for c in stored if c.about == name and not queue.is_working)
+            elif error.refused or error.retry_to:
+                text = "the mail server refuses some recipients of notifications"
+                found.append(alerts.alert("recipient_refused", text, name))
+            else:
+                text = f"notifications by {name} are failing"
+                found.append(alerts.alert("channel_failing", text, name))
+        return found
 
     def listed(self) -> NoticeList:
         """This server's channels, and the pool's notices."""
-        return self._listed(self.faults)
+        return self._list({name: queue.error for name, queue in self._queues.items()})
 
     async def test(self) -> NoticeList | Problem:
-        """Send a test message by each channel; the answer has their faults."""
+        """Send a test message through each channel; the response has their errors."""
         here = self._here
-        if not here.config.channels:
-            detail = f"`notify` in the configuration of {here.name} names nobody"
+        if not self._queues:
+            detail = f"`notify` in the configuration of {here.name} has no channel"
             return Problem(409, Code.INVALID_REQUEST, detail)
         if (left_s := self._test_due_s - here.now()) > 0:
             return Problem(409, Code.INVALID_REQUEST, "a test was just sent", retry_after=left_s)
-        self._test_due_s = here.now() + _TEST_S
-        message = trial(here.config.pool, here.name, iso(here.clock.wall()))
-        channels = here.config.channels
-        faults = await asyncio.gather(*(self._outbox.send(each, message) for each in channels))
-        return self._listed(dict(zip(channels, faults, strict=True)))
-
-    def _listed(self, faults: Mapping[Channel, str]) -> NoticeList:
-        here = self._here
-        return NoticeList(
-            here.name,
-            here.status().leader,
-            [ChannelView(*described(c), faults.get(c, "")) for c in here.config.channels],
-            [
-                NoticeView(n.text, iso(n.since_s), n.over, key.startswith(_ADVICE), not n.due)
-                for key, n in here.state.notices.items()
-            ],
-            list(here.state.muted),
-            list(here.state.mail_to),
-        )
+        self._test_due_s = here.now() + _TEST_INTERVAL_S
+        message = make_test_message(here.config.pool, here.name, iso(here.clock.wall()))
+        results = await asyncio.gather(*(queue.test(message) for queue in self._queues.values()))
+        errors = dict(zip(self._queues, results, strict=True))
+        working = {name for name, error in errors.items() if error is None}
+        fixed = [key for key, c in self._open_channel_alerts().items() if c.about in working]
+        if fixed and self._committing is None:
+            self._commit(self._change([], fixed))
+        return self._list(errors)
 
     def tick(self, status: EngineStatus) -> None:
-        """Look for news, and begin to tell them."""
-        now_s = self._here.now()
-        if self._telling or now_s < self._due_s:
+        """Look for changed alerts, keep the queues current, and record their progress."""
+        here = self._here
+        if here.now() < self._due_s:
             return
-        self._due_s = now_s + _LOOK_S
-        if self._here.config.channels:
-            self._cut_off.look(status)
-        leads = status.leads and self._here.state.version >= NoteTrouble.SINCE
-        if leads or self._cut_off.due:
-            self._telling = asyncio.get_running_loop().create_task(self._tell(leads=leads))
-            self._telling.add_done_callback(self._done)
-        else:
-            self.faults.clear()  # It would never find out that they are over.
-            self._changed_s = {}
+        self._due_s = here.now() + _CHECK_S
+        self._forget_fixed_channels()
+        leads = status.leads and here.state.version >= NoteTrouble.SINCE
+        found = compare(here.state, [*self._trouble(), *self._advice()]) if leads else None
+        self._update_queues(status, found)
+        raised, resolved = self._select_changes(found or Comparison())
+        if self._committing is not None:
+            return
+        # Progress comes first, since deleting resolved notices makes room for new ones.
+        if command := self._progress(found, raised) or self._change(raised, resolved):
+            self._commit(command)
 
     def close(self) -> None:
-        """Stop telling."""
-        if self._telling is not None:
-            self._telling.cancel()
+        """Stop sending."""
+        if self._committing is not None:
+            self._committing.cancel()
+        for queue in self._queues.values():
+            queue.close()
 
-    def _done(self, task: asyncio.Task[None]) -> None:
-        self._telling = None
-        if not task.cancelled() and (fault := task.exception()) is not None:
-            log.error("people could not be told of the pool's trouble", exc_info=fault)
+    def _check_soon(self) -> None:
+        self._due_s = float("-inf")
 
-    async def _tell(self, *, leads: bool) -> None:
-        """Send all messages that are due."""
-        for message in list(self._cut_off.due):
-            if await self._outbox.send_all(message):
-                self._cut_off.due.remove(message)
-        if leads:
-            with suppress(ProposalError):  # The next look, here or elsewhere, finds the same.
-                await self._tell_of_pool()
-        if self.faults:
-            self._due_s = self._here.now() + _RETRY_S
-
-    async def _tell_of_pool(self) -> None:
-        """Note new and past trouble, and send its notices."""
-        lines = {key_of(line.text): line for line in self._trouble()}
-        lines |= {_ADVICE + topic_of(line.text): line for line in self._advice()}
-        muted = {key for key, line in lines.items() if line.topic in self._here.state.muted}
-        await self._note_news({key: line.text for key, line in lines.items()}, muted)
-        due = [(key, notice) for key, notice in self._here.state.notices.items() if notice.due]
-        for key, notice in due:
-            was_over = notice.over
-            # Without a channel it stays due, for a leader that has one.
-            if not was_over and (key in muted or not self._here.config.channels):
-                continue
-            silent = was_over and key.startswith(_ADVICE)
-            if silent or await self._outbox.send_all(self._message(key, notice)):
-                await self._note(told=((key, was_over),))
-
-    async def _note_news(self, present: Mapping[str, str], muted: set[str]) -> None:
-        """Commit the trouble that has begun or is over, and tell it as events."""
-        begun, over = self._news(present, muted)
-        notices = self._here.state.notices
-        ended = [notices[key].text for key in over if not key.startswith(_ADVICE)]
-        if begun or over:
-            await self._note(begun=begun, over=over)
-        for _, line in begun:
-            self._events.tell(EventKind.TROUBLE, line)
-        for line in ended:
-            self._events.tell(EventKind.TROUBLE, f"over: {line}", reason="over")
-
-    def _news(
-        self, present: Mapping[str, str], muted: set[str]
-    ) -> tuple[tuple[tuple[str, str], ...], tuple[str, ...]]:
-        """Trouble that is there for a while and was not noted, and noted trouble that has gone."""
-        notices = self._here.state.notices
-        # A notice of advice lasts for its week, even if the advice changes; then it is over.
-        lines = {k: v for k, v in present.items() if not (k.startswith(_ADVICE) and k in notices)}
-        lines |= {
-            key: notice.text
-            for key, notice in notices.items()
-            if key.startswith(_ADVICE) and self._here.state.time_s < notice.since_s + _ADVISED_S
-        }
-        new = [key for key, line in lines.items() if _is_new(line, notices.get(key))]
-        down = [s.name for s in self._here.state.servers.values() if s.status is ServerStatus.DOWN]
-        gone = [key for key, note in notices.items() if key not in lines and not note.over]
-        changed = [
-            *((key, True) for key in new if key not in muted),
-            *((key, False) for key in gone if not may_last(notices[key].text, down)),
+    def _list(self, errors: Mapping[str, DeliveryError | None]) -> NoticeList:
+        here = self._here
+        channels = [
+            ChannelView(kind_of(q.channel), destination_of(q.channel), str(errors[name] or ""))
+            for name, q in self._queues.items()
         ]
-        now_s = self._here.now()
-        self._changed_s = {change: self._changed_s.get(change, now_s) for change in changed}
-        after_s = self._here.config.notify_after_s
-        lasting = [change for change, at_s in self._changed_s.items() if now_s - at_s >= after_s]
-        return (
-            tuple((key, lines[key]) for key, is_there in lasting[:_MOST] if is_there),
-            tuple(key for key, is_there in lasting[:_MOST] if not is_there),
-        )
+        notices = []
+        for notice in here.state.notices.values():
+            c = concern_of(notice)
+            since, is_advice = iso(notice.since_s), alerts.type_of(c).advice
+            notices.append(
+                NoticeView(c.text, since, notice.over, is_advice, not notice.due, c.code)
+            )
+        muted, mail_to = list(here.state.muted), list(here.state.mail_to)
+        return NoticeList(here.name, here.status().leader, channels, notices, muted, mail_to)
 
-    async def _note(
-        self,
-        begun: tuple[tuple[str, str], ...] = (),
-        over: tuple[str, ...] = (),
-        told: tuple[tuple[str, bool], ...] = (),
-    ) -> None:
-        await self._here.proposer.submit(NoteTrouble(self._here.name, begun, over, told))
+    def _open_channel_alerts(self) -> dict[str, Concern]:
+        stored = {key: concern_of(n) for key, n in self._here.state.notices.items() if not n.over}
+        return {key: concern for key, concern in stored.items() if concern.code in _CHANNEL_CODES}
 
-    def _message(self, key: str, notice: Notice) -> Message:
+    def _forget_fixed_channels(self) -> None:
+        """A successful test on any server resolves a channel's alert."""
+        reported = {concern.about for concern in self._open_channel_alerts().values()}
+        for name in (self._reported_channels - reported) & self._queues.keys():
+            self._queues[name].forget_health()
+        self._reported_channels = reported
+
+    def _update_queues(self, status: EngineStatus, found: Comparison | None) -> None:
+        """A follower's queues are on hold. They still learn the result of a message in flight."""
+        if not self._queues:
+            return
+        own = self._cut_off.check(status)
+        notifications = [*filter(None, [own]), *self._notifications(found)]
+        for queue in self._queues.values():
+            queue.update(notifications)
+            if found is None and (own is None or queue.progress(own.alert.id) == ()):
+                queue.forget_health()
+
+    def _notifications(self, found: Comparison | None) -> Iterator[Notification]:
         state = self._here.state
-        id = f"{state.pool}.{notice.index}.{sha256(key.encode()).hexdigest()[:8]}"
-        return Message(
-            f"{id}.over" if notice.over else id,
-            state.shown_as or state.pool,
-            self._here.name,
-            notice.text,
-            iso(notice.since_s),
-            notice.over,
-            key.startswith(_ADVICE),
+        for key, notice in state.notices.items():
+            if not notice.due:
+                continue
+            concern = concern_of(notice)
+            is_advice = alerts.type_of(concern).advice
+            if found is None:
+                on_hold = True
+            elif notice.over:
+                on_hold = is_advice or key in found.superseded or alerts.key(concern) in found.new
+            else:
+                concern = self._with_reason(found.current.get(key, concern))
+                on_hold = key in found.gone or concern.topic in state.muted
+            kind: State = "advice" if is_advice else "over" if notice.over else "begun"
+            time = iso(
+                notice.changed_s or (self._here.clock.wall() if notice.over else notice.since_s)
+            )
+            since = iso(notice.since_s) if notice.over else time
+            alert = alert_of(state.pool, concern, self._id_of(key, notice), since, time)
+            yield Notification(kind, alert, notice.progress, on_hold, concern.topic == "notices")
+
+    def _with_reason(self, concern: Concern) -> Concern:
+        """The reason names hosts and recipients, so the alert that clients read omits it."""
+        queue = self._queues.get(concern.about) if concern.code in _CHANNEL_CODES else None
+        if queue is None or queue.error is None:
+            return concern
+        return replace(concern, text=f"{concern.text}: {queue.error}")
+
+    def _id_of(self, key: str, notice: Notice) -> str:
+        id = f"{self._here.state.pool}.{notice.index}.{sha256(key.encode()).hexdigest()[:8]}"
+        return f"{id}.over" if notice.over else id
+
+    def _select_changes(self, found: Comparison) -> tuple[list[Raised], list[str]]:
+        now_s, notices = self._here.now(), self._here.state.notices
+        by_urgency = sorted(found.new, key=lambda i: found.new[i].concern.severity != "critical")
+        gone = found.gone
+        if any(queue.error for queue in self._queues.values()):
+            # An earlier release's alert that some channel fails is still true.
+            gone = [key for key in gone if concern_of(notices[key]).code != "notifications_failing"]
+        raised = [found.new[identity] for identity in self._raising.select(by_urgency, now_s)]
+        return raised, self._resolving.select(gone, now_s)
+
+    def _progress(self, found: Comparison | None, raised: list[Raised]) -> NoteTrouble | None:
+        """The command that records what the channels have sent, if there is any news."""
+        state = self._here.state
+        told: list[tuple[str, bool]] = []
+        receipts: list[Receipt] = []
+        obsolete = set()
+        if found is not None:
+            needed = sum(each.key not in state.notices for each in raised)
+            obsolete = {*found.superseded, *keys_to_evict(state, needed)}
+        for key, notice in state.notices.items():
+            if not notice.due:
+                continue
+            id = self._id_of(key, notice)
+            progress = {name: queue.progress(id) for name, queue in self._queues.items()}
+            # Without a channel an alert stays due, for a leader that has one.
+            is_sent = all(left == () for left in progress.values()) and (progress or notice.over)
+            is_old_advice = notice.over and alerts.type_of(concern_of(notice)).advice
+            if found is not None and (is_sent or is_old_advice or key in obsolete):
+                told.append((key, notice.over))
+            elif state.version >= DETAILS_SINCE:
+                receipts += (
+                    Receipt(key, notice.index, notice.over, name, left)
+                    for name, left in progress.items()
+                    if left is not None and left != notice.progress.get(name)
+                )
+        if not (told or receipts):
+            return None
+        return NoteTrouble(
+            self._here.name, told=tuple(told), receipts=tuple(receipts[:MAX_CHANGES])
         )
 
+    def _change(self, raised: list[Raised], resolved: list[str]) -> NoteTrouble | None:
+        """The command that raises and resolves alerts, if there are any."""
+        here, notices = self._here, self._here.state.notices
+        added = [each for each in raised if each.key not in notices][: MAX_NOTICES - len(notices)]
+        raised = [each for each in raised if each.key in notices] + added
+        if not (raised or resolved):
+            return None
+        begun = tuple((each.key, each.text) for each in raised)
+        details = tuple(each.details for each in raised)
+        now_s = int(here.clock.wall())
+        return NoteTrouble(here.name, begun, tuple(resolved), details=details, time_s=now_s)
 
-def _is_new(line: str, notice: Notice | None) -> bool:
-    """Whether people are to be told of a trouble, or to be told anew."""
-    return notice is None or (not notice.over and is_more_urgent(line, notice.text))
+    def _commit(self, command: NoteTrouble | None) -> None:
+        if command is not None:
+            self._committing = asyncio.get_running_loop().create_task(self._propose(command))
+            self._committing.add_done_callback(self._end_commit)
+
+    async def _propose(self, command: NoteTrouble) -> None:
+        state = self._here.state
+        resolved = [concern_of(state.notices[key]) for key in command.over if key in state.notices]
+        with suppress(ProposalError):  # The next check, here or elsewhere, finds the same changes.
+            outcome = await self._here.proposer.submit(command)
+            if outcome != DONE:
+                return
+            self._check_soon()
+            notices = self._here.state.notices
+            raised = [notices[key] for key, _ in command.begun if key in notices]
+            for concern in map(concern_of, raised):
+                if not alerts.type_of(concern).admin_only:
+                    self._events.tell(EventKind.TROUBLE, concern.text)
+            for concern in resolved:
+                if not (alerts.type_of(concern).admin_only or alerts.type_of(concern).advice):
+                    self._events.tell(EventKind.TROUBLE, f"over: {concern.text}", reason="over")
+
+    def _end_commit(self, task: asyncio.Task[None]) -> None:
+        self._committing = None
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.error("alerts could not be recorded", exc_info=error)
+
+
+def _structured(alert: Concern | str | None) -> Concern | None:
+    return legacy_alerts.parse(alert) if isinstance(alert, str) and alert else alert or None

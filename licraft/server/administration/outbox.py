@@ -1,50 +1,263 @@
-"""Sends messages to people by the channels of one server, by each channel once."""
+"""One queue for each notification channel, so that a slow or dead channel delays no other.
+
+A queue holds only the latest state of each alert. So its size is bounded by the number of notices,
+and a channel that recovers never announces an alert that has since been resolved.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 import re
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import Executor, Future
+from dataclasses import dataclass, field, replace
+from hashlib import sha256
+from threading import Thread
+from typing import Any
 
-from licraft.machine.notifying import Channel, Mail, Message, told
-from licraft.pool_bodies import MAIL_ADDRESS
+from licraft.machine.notifying import (
+    Alert,
+    Channel,
+    DeliveryError,
+    Mail,
+    Message,
+    PagerDuty,
+    State,
+    deliver,
+)
+from licraft.monitoring import alerts
+from licraft.pool_bodies import MAIL_ADDRESS, Concern
 from licraft.server.log.here import Here
 
 log = logging.getLogger(__name__)
 
+FIRST_RETRY_S, MAX_RETRY_S = 10.0, 300.0
+GIVE_UP_S = 86_400.0
+"""Resolutions and advice are retried for this long, and an alert for as long as it lasts."""
+STALLED_S = 50.0
+"""A channel that takes longer counts as failing. The web UI waits 60 s for a test."""
+ABANDON_S = 900.0
+"""Longer than the channels' own timeouts, which a receiver that trickles bytes can evade."""
+_PAUSE_S = 5.0
 
-class Outbox:
-    """Knows which channels fail, and which have taken a message that others have not."""
 
-    def __init__(self, here: Here) -> None:
+@dataclass(frozen=True, slots=True)
+class Notification:
+    """The latest state of one alert, which every channel has to send."""
+
+    state: State
+    alert: Alert
+    progress: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """What any server has achieved so far: see `Notice.progress`."""
+    on_hold: bool = False
+    """Whether it must not be sent now, for example because another server leads."""
+    is_about_delivery: bool = False
+    """Failing to send such an alert raises no further one, or they could chase each other."""
+
+
+def alert_of(pool: str, concern: Concern, id: str, since: str, time: str) -> Alert:
+    """An alert in the form that channels send."""
+    c = concern
+    key = f"{pool}.{c.code}.{sha256(alerts.key(c).encode()).hexdigest()[:16]}"
+    return Alert(id, key, c.text, since, time, c.code, c.about, c.severity, c.params, c.fix)
+
+
+@dataclass(slots=True)
+class _Entry:
+    notification: Notification
+    queued_s: float
+    retry_to: tuple[str, ...] | None = None
+    """The recipients that are left: none once it is finished, and None for all."""
+    failures: int = 0
+    due_s: float = float("-inf")
+
+    @property
+    def is_finished(self) -> bool:
+        return self.retry_to == ()
+
+
+class _DaemonThreads(Executor):
+    """A thread for each call: a hanging channel holds up neither disk writes nor the exit."""
+
+    def submit(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
+        future: Future[Any] = Future()
+        future.set_running_or_notify_cancel()
+        Thread(target=lambda: future.set_result(function(*args, **kwargs)), daemon=True).start()
+        return future
+
+
+class ChannelQueue:
+    """Sends notifications through one channel, one message at a time, and retries with backoff."""
+
+    def __init__(
+        self, here: Here, name: str, channel: Channel, on_progress: Callable[[], None]
+    ) -> None:
         self._here = here
-        self._sent: set[tuple[str, Channel]] = set()
-        self.faults: dict[Channel, str] = {}
-        """Why channels take no messages."""
+        self._name = name
+        self.channel = channel
+        self._on_progress = on_progress
+        self._entries: dict[str, _Entry] = {}
+        self._sending: asyncio.Task[None] | None = None
+        self._paused_until_s = float("-inf")
+        self.error: DeliveryError | None = None
+        """Why the channel is failing."""
+        self.is_working = False
+        """Whether it is known to work. Neither is known before this server has used it."""
 
-    async def send_all(self, message: Message) -> bool:
-        """Send a message by all channels that have not taken it; returns whether all have."""
-        channels = self._here.config.channels
-        for channel in channels:
-            if (message.id, channel) in self._sent:
-                continue
-            fault = await self.send(channel, message)
-            if not fault:
-                self._sent.add((message.id, channel))
-                self.faults.pop(channel, None)
-            elif self.faults.get(channel) != fault:
-                self.faults[channel] = fault
-                log.error("people are not told of the pool's trouble: %s", fault)
-        if any((message.id, channel) not in self._sent for channel in channels):
-            return False
-        self._sent = {each for each in self._sent if each[0] != message.id}
-        return True
+    def update(self, notifications: Iterable[Notification]) -> None:
+        """Replace the queue's contents, and start to send what is due."""
+        now_s, entries = self._here.now(), {}
+        for notification in notifications:
+            id = notification.alert.id
+            entry = entries[id] = self._entries.get(id) or _Entry(notification, now_s)
+            entry.notification = notification
+            shared = notification.progress.get(self._name)
+            if shared is not None:
+                own = shared if entry.retry_to is None else entry.retry_to
+                entry.retry_to = tuple(to for to in own if to in shared)
+            if not (entry.is_finished or notification.on_hold) and self._is_skipped(entry):
+                entry.retry_to = ()
+        self._entries = entries
+        if (self._sending is None or self._sending.done()) and self._next_batch():
+            self._sending = asyncio.get_running_loop().create_task(self._send_due())
 
-    async def send(self, channel: Channel, message: Message) -> str:
-        """Send by one channel, a mail also to the pool's `mail_to`; returns why that failed."""
+    def progress(self, id: str) -> tuple[str, ...] | None:
+        """The recipients that still have to get a notification; None if all of them do."""
+        return self._entries[id].retry_to if id in self._entries else None
+
+    def forget_health(self) -> None:
+        """Forget whether the channel works: this server would not notice a change."""
+        self.error, self.is_working = None, False
+
+    async def test(self, message: Message) -> DeliveryError | None:
+        """Send a message at once, without retries."""
+        error = await self._wait(self._start(message, None), STALLED_S)
+        if error is None:
+            self.error, self.is_working, self._paused_until_s = None, True, float("-inf")
+            self._retry_now()
+        else:
+            self._note_failure(error)
+        return error
+
+    def close(self) -> None:
+        """Stop sending."""
+        if self._sending is not None:
+            self._sending.cancel()
+
+    def _is_skipped(self, entry: _Entry) -> bool:
+        state, alert = entry.notification.state, entry.notification.alert
+        if state == "begun":  # By the time that this arrived, it would be false.
+            return (alert.code, alert.subject) == ("channel_failing", self._name)
+        if state == "advice" and isinstance(self.channel, PagerDuty):  # Nobody is paged for advice.
+            return True
+        is_expired = entry.failures > 0 and self._here.now() - entry.queued_s > GIVE_UP_S
+        if is_expired:
+            log.error("gave up on a notification by %s: %s", self._name, alert.text)
+        return is_expired
+
+    def _next_batch(self) -> list[_Entry]:
+        """The entries for the next message. One that keeps failing holds up no others."""
+        now_s = self._here.now()
+        due = [
+            entry
+            for entry in self._entries.values()
+            if entry.due_s <= now_s and not (entry.is_finished or entry.notification.on_hold)
+        ]
+        if not due or now_s < self._paused_until_s:
+            return []
+        first = min(due, key=lambda entry: entry.failures)
+        if isinstance(self.channel, PagerDuty):  # Each alert is a request that can fail by itself.
+            return [first]
+        group = first.notification.state, first.retry_to
+        return [entry for entry in due if (entry.notification.state, entry.retry_to) == group]
+
+    async def _send_due(self) -> None:
+        here = self._here
+        while batch := self._next_batch():
+            first, pool = batch[0], here.state.shown_as or here.config.pool
+            contents = tuple(entry.notification.alert for entry in batch)
+            message = Message(pool, here.name, first.notification.state, contents)
+            is_probe = not all(entry.notification.is_about_delivery for entry in batch)
+            attempt = self._start(message, first.retry_to)
+            error = await self._wait(attempt, STALLED_S)
+            if error is not None and not attempt.done():
+                self._note_failure(error, is_probe=is_probe)
+                error = await self._wait(attempt, ABANDON_S)
+            if error is None:
+                self._note_success(batch)
+            else:
+                self._note_failure(error, is_probe=is_probe, is_retry=bool(first.retry_to))
+                self._reschedule(batch, error)
+
+    def _start(
+        self, message: Message, only_to: tuple[str, ...] | None
+    ) -> asyncio.Future[DeliveryError | None]:
+        channel, loop = self.channel, asyncio.get_running_loop()
         if isinstance(channel, Mail):
-            # Those of a restored pool come from a file.
+            # The addresses of a restored pool come from a file.
             more = [to for to in self._here.state.mail_to if re.match(MAIL_ADDRESS, to)]
-            channel = replace(channel, to=tuple(dict.fromkeys((*channel.to, *more))))
-        return await asyncio.to_thread(told, channel, message)
+            everybody = dict.fromkeys((*channel.to, *more))
+            channel = replace(
+                channel, to=tuple(to for to in only_to or everybody if to in everybody)
+            )
+            if not channel.to:  # The deferred recipients have been removed.
+                nothing: asyncio.Future[DeliveryError | None] = loop.create_future()
+                nothing.set_result(None)
+                return nothing
+        return loop.run_in_executor(_DaemonThreads(), deliver, channel, message)
+
+    async def _wait(
+        self, attempt: asyncio.Future[DeliveryError | None], timeout_s: float
+    ) -> DeliveryError | None:
+        if not attempt.done():
+            await asyncio.wait([attempt], timeout=timeout_s)
+        return (
+            attempt.result() if attempt.done() else DeliveryError(f"no response in {timeout_s:g} s")
+        )
+
+    def _note_success(self, batch: list[_Entry]) -> None:
+        was_for_some = bool(batch[0].retry_to)
+        for entry in batch:
+            entry.retry_to = ()
+        self._on_progress()
+        self._retry_now()
+        if any(
+            entry.failures and not (entry.is_finished or entry.notification.is_about_delivery)
+            for entry in self._entries.values()
+        ):
+            return
+        if was_for_some and self.error is not None and (refused := self.error.refused):
+            self.error = DeliveryError(refused, final=True, refused=refused)
+            return
+        if self.error is not None:
+            log.info("notifications by %s work again", self._name)
+        self.error, self.is_working = None, True
+
+    def _note_failure(
+        self, error: DeliveryError, *, is_probe: bool = True, is_retry: bool = False
+    ) -> None:
+        if self.error is None or str(self.error) != str(error):
+            outcome = "failed and is not retried" if error.final else "failed"
+            log.error("a notification by %s %s: %s", self._name, outcome, error)
+        if is_retry and self.error is not None and self.error.refused:
+            return  # A retry for some recipients says nothing about the refused ones.
+        if is_probe:
+            self.error, self.is_working = error, False
+
+    def _reschedule(self, batch: list[_Entry], error: DeliveryError) -> None:
+        now_s = self._here.now()
+        for entry in batch:
+            entry.due_s = now_s + min(FIRST_RETRY_S * 2 ** min(entry.failures, 10), MAX_RETRY_S)
+            entry.failures += 1
+            if error.final or error.retry_to:
+                entry.retry_to = error.retry_to
+        if error.final or error.retry_to:
+            self._on_progress()
+        else:
+            self._paused_until_s = now_s + max(_PAUSE_S, error.retry_after_s)
+
+    def _retry_now(self) -> None:
+        for entry in self._entries.values():
+            if entry.retry_to is None:  # A deferred recipient keeps its own schedule.
+                entry.due_s = float("-inf")

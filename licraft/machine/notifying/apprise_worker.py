@@ -1,0 +1,112 @@
+"""Sends one notification through Apprise: reads a JSON request, and prints the result as JSON.
+
+It runs in its own process, because Apprise is slow to import, logs secret URLs, and reports only
+success or failure. Here the server's log is out of reach, and an adapter can read the response.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import sys
+from importlib import import_module
+from pathlib import Path
+from typing import Any
+
+import requests
+from apprise import AppriseAsset, NotifyFormat, NotifyType
+from requests.adapters import HTTPAdapter
+
+from licraft.machine.notifying.messages import DeliveryError, describe_error
+from licraft.machine.notifying.transport import MAX_RESPONSE_BYTES, TIMEOUT_S, tls_context
+
+_UNUSED = "unused"
+"""Apprise assembles URLs from tokens. It gets placeholders, and `_Adapter` sets the real URL."""
+
+_PLUGINS: dict[str, tuple[str, dict[str, Any]]] = {
+    "slack": (
+        "slack.NotifySlack",
+        {"token_a": _UNUSED, "token_b": _UNUSED, "token_c": _UNUSED, "include_footer": False},
+    ),
+    "teams": (
+        "workflows.NotifyWorkflows",
+        {"host": "invalid", "workflow": _UNUSED, "signature": _UNUSED},
+    ),
+    "mattermost": ("mattermost.NotifyMattermost", {"host": "invalid", "token": _UNUSED}),
+    "pagerduty": ("pagerduty.NotifyPagerDuty", {"apikey": _UNUSED}),
+}
+
+
+class _Adapter(HTTPAdapter):
+    """Sends Apprise's request to the URL exactly as the service issued it, and keeps the result."""
+
+    def __init__(self, job: dict[str, Any]) -> None:
+        super().__init__()
+        self._url, self._headers = job["url"], job["headers"]
+        self._context = tls_context(Path(job["ca_file"]) if job["ca_file"] else None)
+        self.result: dict[str, Any] = {"error": "Apprise sent no request"}
+
+    def build_connection_pool_key_attributes(self, *args: Any, **kwargs: Any) -> Any:
+        """Trust the same certificate authorities as the other channels."""
+        host, pool = super().build_connection_pool_key_attributes(*args, **kwargs)
+        return host, {**pool, "ssl_context": self._context}
+
+    def send(self, request: requests.PreparedRequest, *_: Any, **__: Any) -> requests.Response:
+        """Send the request, through the environment's proxy for the real URL."""
+        request.url = self._url
+        request.headers.pop("Authorization", None)  # The Events API needs no API key.
+        request.headers.update(self._headers)
+        proxies = requests.utils.get_environ_proxies(self._url)
+        try:
+            response = super().send(request, timeout=TIMEOUT_S, proxies=proxies)
+            body = response.content[:MAX_RESPONSE_BYTES].decode(errors="replace")
+        except requests.RequestException as error:
+            self.result = {"error": describe_error(_root_cause(error))}
+            raise
+        retry_after = response.headers.get("Retry-After", "")[:100]
+        self.result = {"status": response.status_code, "body": body, "retry_after": retry_after}
+        return response
+
+
+def _root_cause(error: BaseException) -> BaseException:
+    while (cause := error.__cause__ or error.__context__) is not None:
+        error = cause
+    return error
+
+
+def _send(job: dict[str, Any]) -> dict[str, Any]:
+    adapter = _Adapter(job)
+    requests.Session.get_adapter = lambda *_, **__: adapter  # type: ignore[method-assign]
+    path, options = _PLUGINS[job["service"]]
+    module, name = path.split(".")
+    plugin = getattr(import_module(f"apprise.plugins.{module}"), name)(
+        asset=AppriseAsset(app_id="licraft"),
+        include_image=False,
+        redirect=False,
+        **options,
+        **job["options"],
+    )
+    # The body is ready for the service, so Apprise must not convert it.
+    is_sent = plugin.notify(
+        body=job["body"],
+        notify_type=NotifyType(job["type"]),
+        body_format=NotifyFormat.TEXT,
+        body_passthrough=True,
+    )
+    return {"sent": is_sent, **adapter.result}
+
+
+def main() -> None:
+    """Send the request on standard input. The result is the last line of standard error."""
+    logging.disable()
+    try:
+        result = _send(json.load(sys.stdin))
+    except DeliveryError as error:
+        result = {"error": str(error)}
+    except Exception as error:  # noqa: BLE001  # Its text could quote a secret.
+        result = {"error": f"Apprise failed with {type(error).__name__}"}
+    print(f"\n{json.dumps(result)}", file=sys.stderr)
+
+
+if __name__ == "__main__":
+    main()

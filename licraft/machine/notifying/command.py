@@ -1,0 +1,90 @@
+"""Passes messages to a program of the administrator's."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from threading import Thread
+from typing import IO
+
+from licraft.machine.notifying.messages import DeliveryError, Message, describe_error
+
+TIMEOUT_S = 15.0
+_MAX_OUTPUT_BYTES = 65_536
+_MAX_SHOWN = 150
+_DRAIN_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Program:
+    """A program that gets the message on its standard input and in its environment."""
+
+    path: Path
+
+    def tell(self, message: Message) -> None:
+        """Run the program; raises DeliveryError unless it exits with status 0 in time."""
+        variables = {
+            "LICRAFT_NOTICE": message.id,
+            "LICRAFT_NOTICE_STATE": message.state,
+            "LICRAFT_NOTICE_SEVERITY": message.severity,
+            "LICRAFT_NOTICE_CODES": " ".join(dict.fromkeys(a.code for a in message.alerts)).strip(),
+            "LICRAFT_POOL": message.pool,
+        }
+        done = run_process(str(self.path), [str(self.path)], message.body, variables, TIMEOUT_S)
+        if done.returncode:
+            said = done.stderr.strip()[:_MAX_SHOWN]
+            how = "exited with status" if done.returncode > 0 else "was killed by signal"
+            raise DeliveryError(f"{self.path} {how} {abs(done.returncode)}{said and f': {said}'}")
+
+
+def run_process(
+    name: str, command: Sequence[str], text: str, variables: Mapping[str, str], timeout_s: float
+) -> subprocess.CompletedProcess[str]:
+    """Run a command with `text` as its input, and keep the start of its standard error.
+
+    Raises DeliveryError, which calls the command `name`, if it cannot start or times out. A timeout
+    kills its whole process group. A command that exits in time may leave children behind.
+    """
+    try:
+        process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            env={**os.environ, **variables},
+            start_new_session=True,
+        )
+    except OSError as error:
+        raise DeliveryError(f"{name}: {describe_error(error)}") from None
+    # Children inherit the pipes, so wait for the process and not for the end of its output.
+    output = bytearray()
+    reader = Thread(target=_drain, args=(process.stderr, output), daemon=True)
+    reader.start()
+    Thread(target=_feed, args=(process.stdin, text.encode()), daemon=True).start()
+    try:
+        process.wait(timeout_s)
+    except subprocess.TimeoutExpired:
+        raise DeliveryError(f"{name} was killed after {timeout_s:g} s") from None
+    finally:
+        if process.returncode is None:
+            os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+    reader.join(_DRAIN_S)
+    errors = output.decode(errors="replace")
+    return subprocess.CompletedProcess(command, process.returncode, "", errors)
+
+
+def _feed(pipe: IO[bytes], data: bytes) -> None:
+    with suppress(OSError), pipe:  # A program need not read its input.
+        pipe.write(data)
+
+
+def _drain(pipe: IO[bytes], output: bytearray) -> None:
+    with pipe:
+        while chunk := os.read(pipe.fileno(), _MAX_OUTPUT_BYTES):
+            output += chunk[: _MAX_OUTPUT_BYTES - len(output)]

@@ -1,0 +1,158 @@
+"""Sends messages by SMTP."""
+
+from __future__ import annotations
+
+import smtplib
+from base64 import b64encode
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from email.message import EmailMessage
+from email.policy import SMTP
+from email.utils import formatdate
+from pathlib import Path
+from typing import Literal
+
+from licraft.machine.notifying.messages import DeliveryError, Message, describe_error
+from licraft.machine.notifying.transport import TIMEOUT_S, read_secret, tls_context
+
+DATA_TIMEOUT_S = 600.0
+"""A server may scan a mail for this long; giving up earlier makes duplicates (RFC 5321)."""
+_MAX_SUBJECT = 150
+_MAX_REPLY = 150
+_AUTHENTICATED, _CONTINUE = 235, 334
+
+_Refusals = Mapping[str, tuple[int, bytes]]
+
+
+class _PatientSmtp(smtplib.SMTP):
+    """Waits longer for the reply to the mail's content than for other replies."""
+
+    def data(self, msg: bytes | str) -> tuple[int, bytes]:  # type: ignore[override]
+        assert self.sock is not None
+        self.sock.settimeout(DATA_TIMEOUT_S)
+        try:
+            return super().data(msg)
+        finally:
+            if self.sock is not None:
+                self.sock.settimeout(self.timeout)
+
+
+class _PatientSmtps(_PatientSmtp, smtplib.SMTP_SSL):
+    """The same, with implicit TLS."""
+
+
+@dataclass(frozen=True, slots=True)
+class Mail:
+    """Some recipients, and the SMTP server that accepts mail for them."""
+
+    to: tuple[str, ...]
+    sender: str
+    host: str
+    port: int
+    security: Literal["none", "starttls", "tls"]
+    user: str = ""
+    password_file: Path | None = None
+    ca_file: Path | None = None
+
+    def tell(self, message: Message) -> None:
+        """Send a message; raises DeliveryError, also if only some recipients are refused."""
+        place = f"{self.host}:{self.port}"
+        try:
+            refusals, is_sent = self._send(self._compose(message)), True
+        except smtplib.SMTPRecipientsRefused as error:
+            refusals, is_sent = error.recipients, False
+        except smtplib.SMTPResponseException as error:
+            reason = f"{place}: {_reply(error.smtp_code, error.smtp_error)}"
+            raise DeliveryError(reason, final=error.smtp_code >= 500) from None
+        except (OSError, ValueError) as error:
+            raise DeliveryError(f"{place}: {describe_error(error)}") from None
+        if not refusals:
+            return
+        final = {to: reply for to, reply in refusals.items() if reply[0] >= 500}
+        # After a 421 reply the mail is not sent, even to the recipients that were accepted.
+        retry_to = tuple(to for to in (refusals if is_sent else self.to) if to not in final)
+        raise DeliveryError(
+            f"{place}: {_list_refusals(refusals)}",
+            final=not retry_to,
+            retry_to=retry_to,
+            refused=f"{place}: {_list_refusals(final)}" if final else "",
+        )
+
+    def _compose(self, message: Message) -> bytes:
+        mail = EmailMessage(SMTP.clone(cte_type="7bit"))
+        mail["Subject"] = f"licraft {message.pool}: {message.headline}"[:_MAX_SUBJECT]
+        mail["From"] = f"licraft <{self.sender}>"
+        mail["To"] = ", ".join(self.to)
+        mail["Date"] = formatdate()
+        mail["Message-ID"] = f"<{''.join(filter(_is_id_character, message.id))}@licraft>"
+        mail["Auto-Submitted"] = "auto-generated"
+        mail.set_content(
+            f"{message.body}\n"
+            f"Since {min(alert.since for alert in message.alerts)}.\n"
+            f"Sent by server {message.server} of the pool {message.pool}.\n"
+            "Run `licraft status` for the current state.\n",
+            cte="quoted-printable",
+        )
+        return mail.as_bytes()
+
+    def _send(self, mail: bytes) -> _Refusals:
+        if self.security == "tls":
+            context = tls_context(self.ca_file)
+            smtp: smtplib.SMTP = _PatientSmtps(
+                self.host, self.port, timeout=TIMEOUT_S, context=context
+            )
+        else:
+            smtp = _PatientSmtp(self.host, self.port, timeout=TIMEOUT_S)
+        with closing(smtp):
+            smtp.ehlo_or_helo_if_needed()
+            if self.security == "starttls":
+                if not smtp.has_extn("starttls"):
+                    raise DeliveryError(
+                        f"{self.host}:{self.port} does not offer STARTTLS; for a relay without"
+                        " encryption, set `notify.mail.security: none`"
+                    )
+                smtp.starttls(context=tls_context(self.ca_file))
+                smtp.ehlo()
+            if self.password_file is not None:
+                _log_in(smtp, self.user, read_secret(self.password_file, "password_file"))
+            refusals = smtp.sendmail(self.sender, self.to, mail)
+            with suppress(OSError):  # The mail is accepted, however the connection ends.
+                smtp.quit()
+            return refusals
+
+
+def _log_in(smtp: smtplib.SMTP, user: str, password: str) -> None:
+    """Authenticate; smtplib itself cannot send credentials in UTF-8 (RFC 4616)."""
+    if f"{user}{password}".isascii():
+        smtp.login(user, password)
+        return
+    if "PLAIN" in smtp.esmtp_features.get("auth", "").upper().split():
+        code, reply = smtp.docmd("AUTH", "PLAIN " + _base64(f"\0{user}\0{password}"))
+    else:
+        code, reply = smtp.docmd("AUTH", "LOGIN")
+        for response in (user, password):
+            if code == _CONTINUE:
+                code, reply = smtp.docmd(_base64(response))
+    if code != _AUTHENTICATED:
+        raise smtplib.SMTPAuthenticationError(code, reply)
+
+
+def _base64(text: str) -> str:
+    return b64encode(text.encode()).decode()
+
+
+def _is_id_character(character: str) -> bool:
+    return character.isascii() and (character.isalnum() or character in "._-")
+
+
+def _reply(code: int, text: bytes | str) -> str:
+    shown = text.decode(errors="replace") if isinstance(text, bytes) else text
+    return f"{code} {shown[:_MAX_REPLY]}"
+
+
+def _list_refusals(refusals: _Refusals) -> str:
+    return "; ".join(
+        f"{to} was {'refused' if code >= 500 else 'deferred'} ({_reply(code, text)})"
+        for to, (code, text) in refusals.items()
+    )

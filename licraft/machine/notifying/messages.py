@@ -1,0 +1,211 @@
+"""The message that a channel sends, and the error that it raises."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from hashlib import sha256
+from typing import Literal, Protocol
+
+from licraft.texts import one_line
+
+State = Literal["begun", "over", "advice"]
+"""What a message reports. Commands and webhooks receive these values."""
+
+TEST_CODE = "test"
+_MAX_TEXT = 1000
+_SEVERITIES = ("info", "warning", "critical")
+
+_BREAK = "\u200b"
+"""A zero-width space: it is invisible, and stops a chat from recognizing a mention or a link."""
+_LOOKALIKES = str.maketrans("<>*~`", "\u2039\u203a\u2217\u223c'")
+_TRIGGERS = re.compile(r"[@#&$\]{\\]|:(?=[/\w+-]*[/:])")
+"""These start a mention, a hashtag, an entity, a formula, a link, a template or an emoji."""
+_EMPHASIS = re.compile(r"(?<![^\W_])_|_(?![^\W_])")
+_DOMAIN_DOT = re.compile(r"(?<=\w)\.(?=[^\W\d_]{2})")
+
+
+class DeliveryError(Exception):
+    """A channel did not deliver a message to all recipients. The text has no secrets."""
+
+    def __init__(
+        self,
+        reason: str,
+        *,
+        final: bool = False,
+        retry_after_s: float = 0.0,
+        retry_to: tuple[str, ...] = (),
+        refused: str = "",
+    ) -> None:
+        super().__init__(one_line(reason)[:_MAX_TEXT])
+        self.final = final
+        """Whether a retry is pointless."""
+        self.retry_after_s = retry_after_s
+        """How long the receiver asked not to be contacted."""
+        self.retry_to = retry_to
+        """The only mail recipients to retry, if the others need no retry."""
+        self.refused = one_line(refused)[:_MAX_TEXT]
+        """The part of the reason that names permanently refused mail recipients."""
+
+
+@dataclass(frozen=True, slots=True)
+class Alert:
+    """One alert in a message. Its texts are sanitized, since they may hold users' names."""
+
+    id: str
+    """Identifies this notification: a duplicate has the same ID."""
+    key: str
+    """Identifies the problem: the alert and its resolution have the same key."""
+    text: str
+    since: str
+    """When the alert was raised, in UTC."""
+    time: str
+    """When it was raised or resolved, whichever the message reports."""
+    code: str = ""
+    subject: str = ""
+    severity: str = "warning"
+    params: Mapping[str, str | int | float] = field(default_factory=dict)
+    fix: str = ""
+
+    def __post_init__(self) -> None:
+        for name in ("text", "code", "subject", "fix"):
+            object.__setattr__(self, name, sanitize(getattr(self, name)))
+        params = {k: sanitize(v) if isinstance(v, str) else v for k, v in self.params.items()}
+        object.__setattr__(self, "params", params)
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """One or more alerts in the same state, the most severe first."""
+
+    pool: str
+    server: str
+    """The server that sends it."""
+    state: State
+    alerts: tuple[Alert, ...]
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "pool", sanitize(self.pool))
+        ordered = sorted(self.alerts, key=lambda alert: -_rank(alert.severity))
+        object.__setattr__(self, "alerts", tuple(ordered))
+
+    @property
+    def id(self) -> str:
+        """The same for the same notifications, whichever server sends them."""
+        first, *others = ids = sorted(alert.id for alert in self.alerts)
+        return f"{first}.{sha256(' '.join(ids).encode()).hexdigest()[:16]}" if others else first
+
+    @property
+    def over(self) -> bool:
+        """Whether the alerts are resolved."""
+        return self.state == "over"
+
+    @property
+    def severity(self) -> str:
+        """The highest severity of the alerts."""
+        return self.alerts[0].severity
+
+    @property
+    def text(self) -> str:
+        """The alerts' texts, one per line."""
+        return "\n".join(alert.text for alert in self.alerts)
+
+    @property
+    def lines(self) -> list[str]:
+        """One line per alert, marked if it is resolved."""
+        return [f"{'over: ' if self.over else ''}{alert.text}" for alert in self.alerts]
+
+    @property
+    def headline(self) -> str:
+        """The message in one line."""
+        more = len(self.alerts) - 1
+        return f"{self.lines[0]} (and {more} more)" if more else self.lines[0]
+
+    @property
+    def fixes(self) -> list[str]:
+        """The commands that fix the alerts, each once."""
+        return [] if self.over else list(dict.fromkeys(a.fix for a in self.alerts if a.fix))
+
+    @property
+    def body(self) -> str:
+        """The alerts and their fixes as plain text."""
+        return "".join(f"{line}\n" for line in (*self.lines, *(f"Fix: {f}" for f in self.fixes)))
+
+    def chat_text(self, max_chars: int) -> str:
+        """The message for a chat, where nothing in an alert may become a mention or markup."""
+        title = defuse_markup(f"licraft {self.pool}:")
+        fixes = _fitting([f"Fix: `{_as_code(fix)}`" for fix in self.fixes], max_chars // 4)
+        lines = [f"- {defuse_markup(line)}" for line in self.lines]
+        omitted = "- and {} more: run `licraft status`"
+        room = max_chars - sum(len(line) + 3 for line in (title, omitted, *fixes))
+        shown = _fitting(lines, room) or [lines[0][:room]]
+        if len(shown) < len(lines):
+            shown.append(omitted.format(len(lines) - len(shown)))
+        return "\n\n".join([title, "\n".join(shown), *fixes])
+
+
+class Channel(Protocol):
+    """A way to notify people."""
+
+    def tell(self, message: Message) -> None:
+        """Send a message; raises DeliveryError."""
+        ...
+
+
+def deliver(channel: Channel, message: Message) -> DeliveryError | None:
+    """Make one attempt to send a message; returns the error, if any."""
+    try:
+        channel.tell(message)
+    except DeliveryError as error:
+        return error
+    except Exception as error:  # noqa: BLE001  # A bug in one channel must not stop its queue.
+        # The exception's text could quote a secret.
+        return DeliveryError(f"unexpected {type(error).__name__}")
+    return None
+
+
+def make_test_message(pool: str, server: str, now: str) -> Message:
+    """The message that `licraft notify` sends."""
+    id = f"{pool}.test.{''.join(filter(str.isdigit, now))}"
+    text = f"test notification from server {server}"
+    return Message(pool, server, "begun", (Alert(id, id, text, now, now, TEST_CODE, "", "info"),))
+
+
+def sanitize(text: str) -> str:
+    """One printable line without an encoded word (RFC 2047), which mail programs would decode."""
+    return one_line(text[:_MAX_TEXT]).replace("=?", "= ?")
+
+
+def defuse_markup(text: str) -> str:
+    """Make a line inert in Slack, Teams and Mattermost, which share no escape syntax."""
+    text = _TRIGGERS.sub(rf"\g<0>{_BREAK}", text.translate(_LOOKALIKES))
+    words = _EMPHASIS.sub("\uff3f", text).split(" ")
+    # A path is no link, and should survive copy and paste.
+    return " ".join(w if w.startswith("/") else _DOMAIN_DOT.sub(f".{_BREAK}", w) for w in words)
+
+
+def describe_error(error: BaseException) -> str:
+    """The reason for a network or file error, in one line."""
+    cause = getattr(error, "reason", None)
+    if isinstance(cause, BaseException):
+        error = cause
+    return one_line(getattr(error, "strerror", None) or str(error) or type(error).__name__)
+
+
+def _as_code(command: str) -> str:
+    """A command for a code span. It stays exact unless a name in it could be markup."""
+    return command if re.fullmatch(r"[\w ./=,'\"-]*", command) else defuse_markup(command)
+
+
+def _fitting(lines: list[str], max_chars: int) -> list[str]:
+    """The first lines that fit."""
+    for count, line in enumerate(lines):
+        max_chars -= len(line) + 1
+        if max_chars < 0:
+            return lines[:count]
+    return lines
+
+
+def _rank(severity: str) -> int:
+    return _SEVERITIES.index(severity) if severity in _SEVERITIES else 1

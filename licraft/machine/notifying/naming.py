@@ -1,0 +1,40 @@
+"""Names channels and their destinations, without their secrets."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+
+from licraft.machine.notifying.command import Program
+from licraft.machine.notifying.mail import Mail
+from licraft.machine.notifying.messages import Channel
+from licraft.machine.notifying.services import Chat, PagerDuty
+from licraft.machine.notifying.transport import host_of
+from licraft.machine.notifying.webhook import Webhook
+
+_KINDS = {Mail: "mail", Webhook: "webhook", PagerDuty: "pagerduty"}
+
+
+def kind_of(channel: Channel) -> str:
+    """The channel's key under `notify` in the configuration."""
+    return channel.service if isinstance(channel, Chat) else _KINDS.get(type(channel), "command")
+
+
+def destination_of(channel: Channel) -> str:
+    """The recipients, the host, or the name of the program or of the file with the URL."""
+    if isinstance(channel, Mail):
+        return ", ".join(channel.to)
+    if isinstance(channel, Webhook | Chat | PagerDuty):
+        return host_of(channel.url) if isinstance(channel.url, str) else channel.url.name
+    return channel.path.name if isinstance(channel, Program) else ""
+
+
+def name_channels(channels: Iterable[Channel]) -> dict[str, Channel]:
+    """The channels by names that are the same on every server with the same configuration."""
+    seen: Counter[str] = Counter()
+    named = {}
+    for channel in channels:
+        kind = kind_of(channel)
+        seen[kind] += 1
+        named[kind if seen[kind] == 1 else f"{kind}-{seen[kind]}"] = channel
+    return named

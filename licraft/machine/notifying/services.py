@@ -1,0 +1,114 @@
+"""Slack, Teams, Mattermost and PagerDuty. Apprise builds their requests, in `apprise_worker`."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+from dataclasses import dataclass, field
+from importlib import metadata
+from pathlib import Path
+from typing import Any, Literal
+
+from licraft.machine.notifying.command import run_process
+from licraft.machine.notifying.messages import TEST_CODE, Alert, DeliveryError, Message
+from licraft.machine.notifying.transport import TIMEOUT_S, Endpoint, Secret, read_secret
+
+PAGERDUTY_URL = "https://events.pagerduty.com/v2/enqueue"
+_MIN_APPRISE = (2, 4)
+"""Keep this in step with setup.cfg. Much older versions cannot resolve PagerDuty incidents."""
+_MAX_CHAT_TEXT = 3000
+_MAX_SUMMARY = 1024
+_WORKER = (sys.executable, "-P", "-m", "licraft.machine.notifying.apprise_worker")
+_WORKER_TIMEOUT_S = 3 * TIMEOUT_S
+_TYPES = {"critical": "failure", "warning": "warning", "info": "info"}
+"""Apprise's notification type for each severity."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chat:
+    """The incoming webhook of a chat."""
+
+    service: Literal["slack", "teams", "mattermost"]
+    url: Secret = field(repr=False)
+    ca_file: Path | None = None
+
+    def tell(self, message: Message) -> None:
+        """Post a message; raises DeliveryError."""
+        kind = "success" if message.over else _TYPES.get(message.severity, "warning")
+        body = message.chat_text(_MAX_CHAT_TEXT)
+        request = {"service": self.service, "type": kind, "body": body, "options": {}}
+        _post(Endpoint.read(self.url), self.ca_file, request)
+
+
+@dataclass(frozen=True, slots=True)
+class PagerDuty:
+    """An Events API v2 integration: each alert triggers and resolves its own incident."""
+
+    key: Secret = field(repr=False)
+    url: str = field(default=PAGERDUTY_URL, repr=False)
+    ca_file: Path | None = None
+
+    def tell(self, message: Message) -> None:
+        """Send one event for each alert; raises DeliveryError."""
+        for alert in message.alerts:
+            if not message.over:
+                self._send_event("trigger", message, alert)
+            if message.over or alert.code == TEST_CODE:
+                self._send_event("resolve", message, alert)
+
+    def _send_event(self, action: str, message: Message, alert: Alert) -> None:
+        key = read_secret(self.key, "key_file")
+        if not re.fullmatch(r"[!-~]+", key):
+            raise DeliveryError("`key_file` must contain the integration key and nothing else")
+        options = {
+            "integrationkey": key,
+            "action": action,
+            "dedup": f"licraft.{alert.key}",
+            "source": message.server,
+            "component": alert.subject or "pool",
+            "group": message.pool,
+            "class_id": alert.code,
+            "details": {**alert.params, **({"fix": alert.fix} if alert.fix else {})},
+        }
+        request = {
+            "service": "pagerduty",
+            "type": _TYPES.get(alert.severity, "warning"),
+            "body": f"licraft {message.pool}: {alert.text}"[:_MAX_SUMMARY],
+            "options": options,
+        }
+        _post(Endpoint.read(self.url), self.ca_file, request, key)
+
+
+def find_apprise_problem() -> str:
+    """Why Apprise cannot be used, and how to install it; empty if it can. Does not import it."""
+    try:
+        version = metadata.version("apprise")
+    except metadata.PackageNotFoundError:
+        found = "which is not installed"
+    else:
+        if tuple(map(int, re.findall(r"\d+", version)[:2])) >= _MIN_APPRISE:
+            return ""
+        found = f"but {version} is installed"
+    wanted = ".".join(map(str, _MIN_APPRISE))
+    return (
+        f"requires Apprise {wanted} or newer, {found}: install licraft with its `notify` extra,"
+        f" or run `{sys.executable} -m pip install 'apprise>={wanted}'`"
+    )
+
+
+def _post(endpoint: Endpoint, ca_file: Path | None, request: dict[str, Any], *secrets: str) -> None:
+    """Have the worker send one request. Secrets go through its input, which `ps` cannot show."""
+    request |= {"url": endpoint.url, "headers": endpoint.headers(), "ca_file": str(ca_file or "")}
+    done = run_process("Apprise", _WORKER, json.dumps(request), {}, _WORKER_TIMEOUT_S)
+    try:
+        result = json.loads(done.stderr.splitlines()[-1])
+    except (IndexError, ValueError):
+        problem = find_apprise_problem() or f"Apprise exited with status {done.returncode}"
+        raise DeliveryError(problem) from None
+    if "error" in result:
+        raise endpoint.connection_error(result["error"])
+    if not result["sent"]:
+        raise endpoint.response_error(
+            result["status"], result["body"], result["retry_after"], *secrets
+        )

@@ -1,0 +1,91 @@
+"""Posts messages as JSON, signed according to Standard Webhooks (standardwebhooks.com)."""
+
+from __future__ import annotations
+
+import hmac
+import json
+import re
+import time
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field
+from http.client import HTTPException
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
+
+from licraft.machine.notifying.messages import DeliveryError, Message, describe_error
+from licraft.machine.notifying.transport import (
+    MAX_RESPONSE_BYTES,
+    TIMEOUT_S,
+    Endpoint,
+    Secret,
+    read_secret,
+    tls_context,
+)
+
+_MAX_CHAT_TEXT = 4000
+
+
+class _NoRedirect(HTTPRedirectHandler):
+    """A redirected POST would become a GET without its body."""
+
+    def redirect_request(self, *_: object) -> None:
+        """Treat the redirect as an error."""
+
+
+@dataclass(frozen=True, slots=True)
+class Webhook:
+    """A URL that receives each message as a POST."""
+
+    url: Secret = field(repr=False)
+    secret_file: Path | None = None
+    ca_file: Path | None = None
+
+    def tell(self, message: Message) -> None:
+        """Send a message; raises DeliveryError."""
+        endpoint, body = Endpoint.read(self.url), _body(message)
+        headers = {"Content-Type": "application/json", **endpoint.headers()}
+        headers |= self._signature(message.id, body)
+        handlers = [_NoRedirect(), HTTPSHandler(context=tls_context(self.ca_file))]
+        try:
+            request = Request(endpoint.url, body, headers, method="POST")
+            build_opener(*handlers).open(request, timeout=TIMEOUT_S).close()
+        except HTTPError as response:
+            text = ""
+            with response, suppress(OSError, HTTPException):
+                text = response.read(MAX_RESPONSE_BYTES).decode(errors="replace")
+            retry_after = response.headers.get("Retry-After", "")
+            raise endpoint.response_error(response.code, text, retry_after) from None
+        except (OSError, HTTPException, ValueError) as error:
+            raise endpoint.connection_error(describe_error(error)) from None
+
+    def _signature(self, message_id: str, body: bytes) -> dict[str, str]:
+        # Dots separate the signed parts, so the ID must have none.
+        id, now = re.sub(r"[^A-Za-z0-9-]", "_", message_id), str(int(time.time()))
+        headers = {"webhook-id": id, "webhook-timestamp": now}
+        if self.secret_file is not None:
+            secret = read_secret(self.secret_file, "secret_file")
+            try:
+                key = b64decode(secret.removeprefix("whsec_"))
+            except ValueError:
+                raise DeliveryError("`secret_file`: the secret is not Base64") from None
+            signature = hmac.digest(key, f"{id}.{now}.".encode() + body, "sha256")
+            headers["webhook-signature"] = f"v1,{b64encode(signature).decode()}"
+        return headers
+
+
+def _body(message: Message) -> bytes:
+    return json.dumps(
+        {
+            "type": "advice" if message.state == "advice" else f"trouble.{message.state}",
+            "timestamp": max(alert.time for alert in message.alerts),
+            "text": message.chat_text(_MAX_CHAT_TEXT),
+            "data": {
+                "pool": message.pool,
+                "server": message.server,
+                "text": message.text,
+                "alerts": [asdict(alert) for alert in message.alerts],
+            },
+        }
+    ).encode()

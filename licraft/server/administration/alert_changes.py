@@ -1,0 +1,145 @@
+"""Compares the current alerts with the replicated notices, and decides what to raise or resolve.
+
+A notice from before state version 4 is only a text under an old key. It keeps that key until it is
+resolved, and a pool that still has old servers goes on writing such notices.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from licraft.core.notices import AlertDetails, Notice
+from licraft.core.rules.notices import DETAILS_SINCE, MAX_NOTICES
+from licraft.core.state import PoolState, ServerStatus
+from licraft.monitoring import alerts, legacy_alerts
+from licraft.pool_bodies import Concern
+
+ADVICE_INTERVAL_S = 7 * 86_400
+GROUP_WAIT_S = 15.0
+"""How long a change that is ready waits for others, so that they share a message."""
+MAX_CHANGES = 50
+"""This many alerts are raised or resolved by one command."""
+
+
+@dataclass(frozen=True, slots=True)
+class Raised:
+    """An alert as it is to be stored."""
+
+    key: str
+    text: str
+    concern: Concern
+
+    @property
+    def details(self) -> AlertDetails:
+        """The structured part of the notice."""
+        c = self.concern
+        params = json.dumps(c.params, ensure_ascii=False)
+        return AlertDetails(self.key, c.code, c.about, c.topic, c.severity, params, c.fix)
+
+
+@dataclass(slots=True)
+class Comparison:
+    """How the current alerts differ from the notices. Keys are those of the notices."""
+
+    current: dict[str, Concern] = field(default_factory=dict)
+    """The current alert for each notice that has one."""
+    new: dict[str, Raised] = field(default_factory=dict)
+    """Alerts that have appeared, returned or escalated, by their identity."""
+    gone: list[str] = field(default_factory=list)
+    """Open notices whose alert has ended."""
+    superseded: set[str] = field(default_factory=set)
+    """Resolved notices whose alert is open again under another key."""
+
+
+def concern_of(notice: Notice) -> Concern:
+    """The alert as it was when the notice was raised."""
+    if (d := notice.details) is None:
+        return legacy_alerts.parse(notice.text)
+    concern = Concern(notice.text, d.topic, d.subject, d.code, params=json.loads(d.params))
+    return replace(concern, severity=d.severity, fix=d.fix)
+
+
+def compare(state: PoolState, concerns: Iterable[Concern]) -> Comparison:
+    """Compare the current alerts and advice with the pool's notices."""
+    stored = {key: concern_of(notice) for key, notice in state.notices.items()}
+    keys_by_identity: dict[tuple[str, bool], list[str]] = {}
+    for key, concern in stored.items():
+        is_old = state.notices[key].details is None
+        keys_by_identity.setdefault((alerts.key(concern), is_old), []).append(key)
+    has_old = any(is_old for _, is_old in keys_by_identity)
+    found = Comparison()
+    taken = set(stored)
+    for concern in alerts.unique(concerns):
+        forms = {False: concern}
+        if has_old:  # Compare like with like: the old wording loses some parameters.
+            forms[True] = legacy_alerts.parse(legacy_alerts.text(concern))
+        matches = {
+            key: form
+            for is_old, form in forms.items()
+            for key in keys_by_identity.get((alerts.key(form), is_old), ())
+        }
+        found.current |= dict.fromkeys(matches, concern)
+        is_news = all(
+            state.notices[key].over or alerts.has_escalated(form, stored[key])
+            for key, form in matches.items()
+        )
+        if is_news and _is_wanted(state, concern):
+            raised = _to_store(state, concern, list(matches), taken)
+            taken.add(raised.key)
+            found.new[alerts.key(concern)] = raised
+    still_open = {alerts.key(stored[key]) for key, n in state.notices.items() if not n.over}
+    for key, notice in state.notices.items():
+        if notice.over:
+            if alerts.key(stored[key]) in still_open:
+                found.superseded.add(key)
+        elif _has_ended(state, notice, stored[key], is_current=key in found.current):
+            found.gone.append(key)
+    return found
+
+
+def _is_wanted(state: PoolState, concern: Concern) -> bool:
+    is_sent = alerts.is_alert(concern) or alerts.type_of(concern).advice
+    return is_sent and concern.topic not in state.muted
+
+
+def _has_ended(state: PoolState, notice: Notice, concern: Concern, *, is_current: bool) -> bool:
+    if alerts.type_of(concern).advice:  # Its notice keeps it from being repeated for a week.
+        return state.time_s >= notice.since_s + ADVICE_INTERVAL_S
+    down = {s.name for s in state.servers.values() if s.status is ServerStatus.DOWN}
+    return not is_current and not down & alerts.depends_on(concern)
+
+
+def _to_store(state: PoolState, concern: Concern, own_keys: list[str], taken: set[str]) -> Raised:
+    if state.version >= DETAILS_SINCE:
+        return Raised(own_keys[0] if own_keys else alerts.key(concern), concern.text, concern)
+    key = legacy_alerts.key(concern)
+    if key in taken and key not in own_keys:  # Old keys cannot tell `2dcad` from `3dcad`.
+        key = alerts.key(concern)
+    return Raised(key, legacy_alerts.text(concern), concern)
+
+
+class Debouncer:
+    """Passes on only changes that have lasted, and passes on related ones together."""
+
+    def __init__(self, after_s: float) -> None:
+        self._after_s = after_s
+        self._seen_s: dict[str, float] = {}
+
+    def select(self, changes: Iterable[str], now_s: float) -> list[str]:
+        """The changes to act on now, out of all that are pending."""
+        self._seen_s = {change: self._seen_s.get(change, now_s) for change in changes}
+        overdue_s = {change: now_s - at_s - self._after_s for change, at_s in self._seen_s.items()}
+        is_one_near = any(-GROUP_WAIT_S < late_s < 0 for late_s in overdue_s.values())
+        if is_one_near and max(overdue_s.values()) < GROUP_WAIT_S:
+            return []
+        return [change for change, late_s in overdue_s.items() if late_s >= 0][:MAX_CHANGES]
+
+
+def keys_to_evict(state: PoolState, needed: int) -> list[str]:
+    """The oldest resolved notices that must go unsent, to make room for `needed` new ones."""
+    resolved = sorted((n.index, key) for key, n in state.notices.items() if n.over)
+    return [key for _, key in resolved[: max(0, len(state.notices) + needed - MAX_NOTICES)]]

@@ -1,0 +1,56 @@
+"""Builds a server's notification channels from its settings."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from licraft.configuration.settings import MailSettings, Notify, UrlSettings
+from licraft.errors import SettingsError
+from licraft.machine.notifying import Channel, Chat, Mail, PagerDuty, Program, Webhook
+from licraft.machine.notifying.services import PAGERDUTY_URL, find_apprise_problem
+from licraft.machine.notifying.transport import Secret
+
+_IMPLICIT_TLS_PORT = 465
+_CHATS: tuple[Literal["slack", "teams", "mattermost"], ...] = ("slack", "teams", "mattermost")
+
+
+def channels_of(notify: Notify) -> tuple[Channel, ...]:
+    """The configured channels; raises SettingsError if one needs Apprise and that is missing."""
+    needs_apprise = [key for key in (*_CHATS, "pagerduty") if getattr(notify, key)]
+    if needs_apprise and (problem := find_apprise_problem()):
+        raise SettingsError(f"notify.{needs_apprise[0]}", [problem])
+    return build_channels(notify)
+
+
+def build_channels(notify: Notify) -> tuple[Channel, ...]:
+    """The configured channels, whether or not this machine can use them."""
+    found: list[Channel] = []
+    ca_file = notify.ca_file
+    if (mail := notify.mail) is not None:
+        login = mail.user, mail.password_file
+        host, port = mail.server
+        found.append(
+            Mail(tuple(mail.to), mail.sender, host, port, _security(mail), *login, ca_file)
+        )
+    if (webhook := notify.webhook) is not None:
+        found.append(Webhook(_url(webhook), webhook.secret_file, ca_file))
+    if notify.command is not None:
+        found.append(Program(notify.command))
+    found += (Chat(name, _url(chat), ca_file) for name in _CHATS if (chat := getattr(notify, name)))
+    if (pager := notify.pagerduty) is not None:
+        found.append(
+            PagerDuty(pager.key_file or pager.key or "", pager.url or PAGERDUTY_URL, ca_file)
+        )
+    return tuple(found)
+
+
+def _url(section: UrlSettings) -> Secret:
+    return section.url_file or section.url or ""
+
+
+def _security(mail: MailSettings) -> Literal["none", "starttls", "tls"]:
+    if mail.security is not None:
+        return mail.security
+    if mail.server.port == _IMPLICIT_TLS_PORT:
+        return "tls"
+    return "none" if mail.server.host in ("localhost", "127.0.0.1", "::1") else "starttls"
