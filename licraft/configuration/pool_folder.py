@@ -12,7 +12,7 @@ from pathlib import Path
 from licraft.configuration.addresses import parse_address
 from licraft.configuration.loading import load_settings
 from licraft.configuration.pool_files import PRIVATE, TOKEN_BYTES, replace_file
-from licraft.configuration.settings import Settings
+from licraft.configuration.settings import Section, Settings
 from licraft.errors import SettingsError, TextError
 from licraft.texts import read_text, tokens
 
@@ -57,25 +57,30 @@ class FolderServer:
 
     def files(self) -> dict[str, Path]:
         """The places in the folder of the files that the server reads, by their keys."""
-        settings = self.settings
-        tls, peer_tls, notify = settings.api.tls, settings.peer_tls, settings.notify
-        named = {
-            "api.tls.cert": tls.cert if tls else None,
-            "api.tls.key": tls.key if tls else None,
-            **{f"peer_tls.{key}": getattr(peer_tls, key, None) for key in ("ca", "cert", "key")},
-            **{f"tokens.{role}": getattr(settings.tokens, role, None) for role in ROLES},
-            **{f"vendor_keys.{n}": key for n, key in enumerate(settings.vendor_keys)},
-            "pool_secret": settings.pool_secret,
-            "notify.mail.password_file": notify.mail.password_file if notify.mail else None,
-            "notify.webhook.secret_file": notify.webhook.secret_file if notify.webhook else None,
-            "notify.command": notify.command,
-        }
+        named = named_files(self.settings)
+        named.pop("license_file", None)  # It is installed through the API.
         return {key: place for key, path in named.items() if (place := self.place(path))}
 
     def tokens(self, role: str) -> list[str]:
         """The access tokens of a role in the folder, the newest first; raises TextError."""
         path = self.files().get(f"tokens.{role}")
         return tokens(read_text(path), str(path)) if path and path.exists() else []
+
+
+def named_files(settings: Settings) -> dict[str, Path]:
+    """Every file that a configuration names, by its dotted key, such as `vendor_keys.0`."""
+    return {key: path for key, path in _paths("", settings) if key != "data_dir"}
+
+
+def _paths(key: str, value: object) -> Iterator[tuple[str, Path]]:
+    if isinstance(value, Path):
+        yield key, value
+    elif isinstance(value, Section):
+        for name, field in type(value).model_fields.items():
+            yield from _paths(f"{key}.{field.alias or name}".lstrip("."), getattr(value, name))
+    elif isinstance(value, list | dict):
+        for name, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _paths(f"{key}.{name}", item)
 
 
 def read_servers(folder: Path) -> list[FolderServer]:
