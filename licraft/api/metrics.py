@@ -21,7 +21,7 @@ from prometheus_client.metrics_core import (
 
 from licraft import __version__
 from licraft.core.outcomes import Code
-from licraft.monitoring.troubles import key_of
+from licraft.monitoring import alerts, legacy_alerts
 from licraft.server.license_server import LicenseServer
 
 AT_ONCE = 10
@@ -102,23 +102,38 @@ def _of_server(server: LicenseServer) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "licraft_log_index", "The last entry of the log that is applied here", status.applied_index
     )
-    trouble = server.pool().trouble
-    yield GaugeMetricFamily(
-        "licraft_trouble_lines",
-        "Lines that licraft status marks with ! when it asks this server",
-        len(trouble),
-    )
-    each = GaugeMetricFamily(
-        "licraft_trouble", "1 for each trouble of the pool, with N for numbers", labels=["trouble"]
-    )
-    for key in dict.fromkeys(map(key_of, trouble)):
-        each.add_metric([key], 1)
-    yield each
+    yield from _of_alerts(server)
     # Programs may ask for any name: one that is in no license is no label.
     unknown = (n for (_, why), n in server.denials.counts.items() if why == Code.UNKNOWN_FEATURE)
     denials = _denials()
     denials.add_metric(["", Code.UNKNOWN_FEATURE], sum(unknown))
     yield denials
+
+
+def _of_alerts(server: LicenseServer) -> Iterator[Metric]:
+    """The pool's alerts and planned work. The client token may read them, so they are redacted."""
+    pool = alerts.redacted(server.pool())
+    found = [concern for concern in pool.concerns if not alerts.type_of(concern).advice]
+    counts = Counter((concern.code, concern.about, concern.severity) for concern in found)
+    by_code = GaugeMetricFamily(
+        "licraft_alerts",
+        "Open alerts of the pool; the severity info is planned work",
+        labels=["code", "subject", "severity"],
+    )
+    for labels, count in counts.items():
+        by_code.add_metric(labels, count)
+    yield by_code
+    yield GaugeMetricFamily(
+        "licraft_trouble_lines",
+        "Lines that licraft status marks with ! when it asks this server",
+        sum(map(alerts.is_alert, found)),
+    )
+    by_text = GaugeMetricFamily(
+        "licraft_trouble", "1 for each trouble of the pool, with N for numbers", labels=["trouble"]
+    )
+    for key in dict.fromkeys(map(legacy_alerts.key, found)):
+        by_text.add_metric([key], 1)
+    yield by_text
 
 
 def _of_pool(server: LicenseServer) -> Iterator[Metric]:

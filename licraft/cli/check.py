@@ -2,28 +2,37 @@
 
 from __future__ import annotations
 
-import json
 import sys
 import time
-from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
 import click
+import msgspec
 
 from licraft.cli.common.failures import DENIED, OK, UNAVAILABLE, NotPossible
-from licraft.cli.common.headline import trouble
+from licraft.cli.common.headline import alerts, concerns
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import print_json, printable
 from licraft.errors import LicraftError, PoolUnavailable
-from licraft.monitoring.troubles import is_more_urgent, key_of, may_last, topic_of
+from licraft.monitoring import legacy_alerts
+from licraft.monitoring.alerts import (
+    alert,
+    depends_on,
+    has_escalated,
+    is_alert,
+    key,
+    type_of,
+    unique,
+)
 from licraft.offline.folder import folder
+from licraft.pool_bodies import Concern
 from licraft.wire import PoolView
 
 _AT_ONCE = 9
 _NOTICED_S = 5.0
-_ADVICE = "* "
 
 
 @click.command()
@@ -37,78 +46,87 @@ _ADVICE = "* "
 def check(pool: PoolOptions, again: bool, seen: Path | None) -> int:
     """Tell each trouble of the pool once, for timers and monitoring.
 
-    It asks every server, and tells once more when a trouble is over. The exit status is 0 if
-    all is well, 1 if there is trouble, also trouble that was told before, and 3 if no server
-    answers. Advice begins with `*`, and is no trouble. Nothing is printed if
-    nothing is new. So a timer can run it and mail its output:
+    It asks every server, and reports once more when an alert is resolved. The exit status is 0 if
+    all is well, 1 if there is an alert, even one that was reported before, and 3 if no server
+    answers. Advice and planned work, such as a drain, begin with `*` and are not alerts; only --all
+    shows planned work. Nothing is printed if nothing is new, so a timer can mail the output:
 
     \b
     */5 * * * *  licraft check
     licraft check --all
     """
-    found, seen_pool = _trouble(pool)
-    advice = seen_pool.advice if seen_pool else []
+    found, view = _collect(pool)
     path = seen or _usual_file(pool)
-    lines = _read(path)
-    before = {key_of(line): line for line in lines if not line.startswith(_ADVICE)}
-    advised = {topic_of(line) for line in lines if line.startswith(_ADVICE)}
-    marked = [_ADVICE + line for line in advice]
-    now = {key_of(line): line for line in found}
+    reported = {key(concern): concern for concern in _read(path)}
+    current = {key(concern): concern for concern in found}
+    problems = [concern for concern in found if is_alert(concern)]
+    advice = [concern for concern in found if type_of(concern).advice]
     news = [
-        line for key, line in now.items() if key not in before or is_more_urgent(line, before[key])
+        concern
+        for concern in (*problems, *advice)
+        if key(concern) not in reported or has_escalated(concern, reported[key(concern)])
     ]
-    over = [line for key, line in before.items() if key not in now and _is_over(line, seen_pool)]
-    told = [f"! {line}" for line in (found if again else news)]
-    told += [line for line in marked if again or topic_of(line) not in advised]
+    gone = {k: c for k, c in reported.items() if k not in current and _is_resolved(c, view)}
+    resolved = [concern.text for concern in gone.values() if not type_of(concern).advice]
     if pool.as_json:
         print_json(
-            {"well": not found, "trouble": found, "new": news, "over": over, "advice": advice}
+            {
+                "well": not problems,
+                "trouble": [concern.text for concern in problems],
+                "new": [concern.text for concern in news if is_alert(concern)],
+                "over": resolved,
+                "advice": [concern.text for concern in advice],
+                "concerns": found,
+            }
         )
     else:
-        for line in [*told, *(f"over: {line}" for line in over)]:
-            click.echo(printable(line))
-        if sys.stdout.isatty() and not (told or over):
+        shown = sorted(found, key=is_alert, reverse=True) if again else news
+        for concern in shown:
+            click.echo(printable(f"{'!' if is_alert(concern) else '*'} {concern.text}"))
+        for text in resolved:
+            click.echo(printable(f"over: {text}"))
+        if sys.stdout.isatty() and not (shown or resolved):
             known = "nothing new; `licraft check --all` repeats what was told before"
-            click.echo(known if found else "all is well")
-    if news or over or advised != set(map(topic_of, marked)):
-        lasting = {key: line for key, line in before.items() if line not in over}
-        _write(path, [*(lasting | {key_of(line): line for line in news}).values(), *marked])
-    return UNAVAILABLE if seen_pool is None else DENIED if found else OK
+            click.echo(known if problems else "all is well")
+    if news or gone:
+        _write(path, unique([*news, *(c for k, c in reported.items() if k not in gone)]))
+    return UNAVAILABLE if view is None else DENIED if problems else OK
 
 
-def _is_over(line: str, seen: PoolView | None) -> bool:
-    """Whether a trouble that no server tells any more is known to be over."""
-    if seen is None:
+def _is_resolved(concern: Concern, view: PoolView | None) -> bool:
+    """Whether an alert that no server reports any more is known to be resolved."""
+    if view is None:
         return False
-    return not may_last(line, [server.name for server in seen.servers if server.state == "down"])
+    return depends_on(concern).isdisjoint(s.name for s in view.servers if s.state == "down")
 
 
-def _trouble(pool: PoolOptions) -> tuple[list[str], PoolView | None]:
-    """The trouble of the pool, also servers that cannot be reached from here, and the pool."""
+def _collect(pool: PoolOptions) -> tuple[list[Concern], PoolView | None]:
+    """Everything that the servers report, those that are unreachable from here, and the pool."""
     try:
-        seen, found, silent = _look(pool)
-        if silent:
+        view, found, unreachable = _look(pool)
+        if unreachable:
             time.sleep(_NOTICED_S)  # A server that has just failed is soon down for the pool, too.
-            seen, found, silent = _look(pool)
+            view, found, unreachable = _look(pool)
     except PoolUnavailable as fault:
-        return [str(fault)], None
-    return list({key_of(line): line for line in [*found, *silent]}.values()), seen
+        return [alert("pool_unreachable", str(fault))], None
+    return unique([*found, *unreachable]), view
 
 
-def _look(pool: PoolOptions) -> tuple[PoolView, list[str], list[str]]:
-    """The pool, the trouble that all servers tell, and a line for each that is up and silent."""
+def _look(pool: PoolOptions) -> tuple[PoolView, list[Concern], list[Concern]]:
+    """The pool, what all servers report, and an alert for each that is up and does not answer."""
     with pool.client() as client:
         seen = client.pool()
-    found, silent = trouble(seen), []
+    found, unreachable = concerns(seen), []
     others = [server for server in seen.servers if server.state == "up"]
     with ThreadPoolExecutor(_AT_ONCE) as threads:
         views = list(threads.map(lambda server: _view(pool.at(server.url)), others))
     for server, view in zip(others, views, strict=True):
         if isinstance(view, PoolView):
-            found += trouble(view)
+            found += alerts(view)
         else:
-            silent.append(f"server {server.name} does not answer here: {view}")
-    return seen, found, silent
+            text = f"server {server.name} does not answer here: {view}"
+            unreachable.append(alert("server_unreachable", text, server.name, detail=str(view)))
+    return seen, found, unreachable
 
 
 def _view(pool: PoolOptions) -> PoolView | LicraftError:
@@ -125,21 +143,23 @@ def _usual_file(pool: PoolOptions) -> Path:
     return Path(folder()).parent / "checked" / f"{name}.json"
 
 
-def _read(path: Path) -> list[str]:
-    """The lines that were told and are not over; none if the file is damaged."""
-    try:
-        told = json.loads(path.read_text("utf-8"))
-    except (OSError, ValueError):
-        return []
-    lines: Iterable[object] = told if isinstance(told, list) else ()
-    return [line for line in lines if isinstance(line, str)]
+def _read(path: Path) -> list[Concern]:
+    """What was reported and is not resolved; nothing if the file is damaged."""
+    with suppress(OSError, ValueError, msgspec.MsgspecError):
+        entries = msgspec.json.decode(path.read_bytes(), type=list[Concern | str])
+        # Earlier releases stored lines of text, and marked advice with `* `.
+        return [
+            legacy_alerts.parse(entry.removeprefix("* ")) if isinstance(entry, str) else entry
+            for entry in entries
+        ]
+    return []
 
 
-def _write(path: Path, told: list[str]) -> None:
+def _write(path: Path, reported: list[Concern]) -> None:
     aside = path.with_name(f"{path.name}.new")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        aside.write_text(json.dumps(told), "utf-8")
+        aside.write_bytes(msgspec.json.encode(reported))
         aside.replace(path)
     except OSError as fault:
         raise NotPossible(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from licraft.cli.common.headline import shown_servers
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, print_json, print_table
 from licraft.cli.common.watch import watch_option
@@ -40,7 +41,7 @@ def list_servers(pool: PoolOptions) -> None:
         print_json({"priority": seen.priority, "servers": seen.servers})
         return
     rank = {name: place for place, name in enumerate(seen.priority)}
-    by_priority = sorted(seen.servers, key=lambda server: rank.get(server.name, len(rank)))
+    by_priority = sorted(shown_servers(seen), key=lambda server: rank.get(server.name, len(rank)))
     print_table(COLUMNS, by_priority, ("STARTS", "LEASE"))
 
 

@@ -7,13 +7,14 @@ import msgspec
 
 from licraft.cli.common.failures import MAJORITY
 from licraft.cli.common.first_request import view
-from licraft.cli.common.headline import headline, trouble, used
+from licraft.cli.common.headline import concerns, headline, shown_servers, used
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import fitted, print_json, print_table, printable, say, some
 from licraft.cli.common.watch import watch_option
 from licraft.cli.features import COLUMNS as FEATURES
 from licraft.cli.features import print_features
 from licraft.cli.server_list import COLUMNS as SERVERS
+from licraft.monitoring.alerts import is_alert, type_of
 from licraft.wire import FeatureList, FeatureView, PoolView
 
 _MOST_FEATURES = 20
@@ -30,7 +31,7 @@ def status(pool: PoolOptions) -> None:
     """Show the pool: servers, seats and trouble.
 
     The first server that answers tells for the whole pool. Lines that begin with `!` are
-    for an administrator to look at, and lines with `*` advise on seats that lacked.
+    alerts. Lines with `*` are planned work, such as a drain, and advice on seat shortages.
 
     \b
     licraft status
@@ -42,9 +43,11 @@ def status(pool: PoolOptions) -> None:
 def show(pool: PoolOptions) -> None:
     """Print the pool as it is now."""
     seen, features = _seen(pool)
-    troubles = trouble(seen)
+    found = concerns(seen)
     if pool.as_json:
-        print_json({**msgspec.structs.asdict(seen), "features": features, "trouble": troubles})
+        trouble = [concern.text for concern in found if not type_of(concern).advice]
+        more = {"features": features, "trouble": trouble, "concerns": found}
+        print_json(msgspec.structs.asdict(seen) | more)
         return
     click.echo(fitted(headline(seen, features)))
     click.echo(
@@ -52,12 +55,10 @@ def show(pool: PoolOptions) -> None:
         f"   license {seen.license.sequence or 'none'}"
         f"   seen by {printable(seen.server)} ({printable(seen.state)})"
     )
-    for line in troubles:
-        click.echo(fitted(f"! {line}"))
-    for line in seen.advice:
-        click.echo(fitted(f"* {line}"))
+    for concern in sorted(found, key=is_alert, reverse=True):
+        click.echo(fitted(f"{'!' if is_alert(concern) else '*'} {concern.text}"))
     click.echo()
-    print_table(_SERVERS, seen.servers, ("ROLE", "ALLOCATED"))
+    print_table(_SERVERS, shown_servers(seen), ("ROLE", "ALLOCATED"))
     if features:
         click.echo()
         _show_features(features)

@@ -80,7 +80,7 @@ CODES: dict[str, AlertType] = {
     ),
     "ca_expiry": AlertType("certificates", "warning", _RENEW),
     "client_ca_expiry": AlertType(
-        "certificates", "warning", "licraft pool set --old-ca-expires none", ("day",)
+        "certificates", "warning", "licraft pool set --dismiss-old-ca", ("day",)
     ),
     "pool_clock_ahead": AlertType("clocks", "warning", "licraft license set-clock", local=True),
     "pool_clock_behind": AlertType("clocks", "warning", local=True),
@@ -104,6 +104,8 @@ CODES: dict[str, AlertType] = {
     "overdraft_used": AlertType("overdraft", "info", grouped=True, advice=True),
     "offline_shortage": AlertType("offline", "info", grouped=True, advice=True),
     "pool_restored": AlertType("seats", "info", advice=True),
+    # Shown in place of `admin_only` alerts to callers who may not read them
+    "admin_warning": AlertType("files", "warning"),
     # A line from an earlier release that matches no other code
     "other": AlertType("files", "warning", identity=("key",), local=True),
 }

@@ -7,9 +7,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import get_args
 
+from msgspec.structs import replace
+
 from licraft.monitoring.alert_codes import CODES, AlertType
 from licraft.pool_bodies import Concern, Severity
 from licraft.texts import one_line
+from licraft.wire import PoolView
 
 Value = str | int | float
 
@@ -89,6 +92,16 @@ def depends_on(concern: Concern) -> frozenset[str]:
     if type_of(concern).local:
         return frozenset({concern.about} - {""})
     return _names(concern, "reported_by")
+
+
+def redacted(pool: PoolView) -> PoolView:
+    """The pool for callers with the client token: one neutral alert replaces `admin_only` ones."""
+    shown = [concern for concern in pool.concerns if not type_of(concern).admin_only]
+    if len(shown) == len(pool.concerns):
+        return pool
+    shown.append(alert("admin_warning", "there is a warning for administrators"))
+    trouble = [concern.text for concern in shown if not type_of(concern).advice]
+    return replace(pool, trouble=trouble, concerns=shown)
 
 
 def _has_grown(current: Concern, notified: Concern) -> bool:

@@ -4,8 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from licraft.cli.common.output import listed, seats
-from licraft.wire import FeatureView, PoolView
+from licraft.monitoring.alerts import alert, is_alert, unique
+from licraft.monitoring.legacy_alerts import concerns_of
+from licraft.pool_bodies import Concern
+from licraft.wire import FeatureView, PoolView, ServerView
+
+_STATE_CODES = {
+    "down": "server_down",
+    "draining": "server_draining",
+    "joining": "server_joining",
+    "removing": "server_removing",
+    "unreachable": "server_unreachable",
+}
 
 
 def wanted(feature: FeatureView) -> int:
@@ -23,29 +36,66 @@ def kept(feature: FeatureView) -> int:
     return feature.reserved + feature.booked
 
 
-def trouble(pool: PoolView) -> list[str]:
-    """The pool's trouble: the lines of the server, a missing leader, servers that are not up."""
-    found = list(pool.trouble)
-    if pool.leader is None:
-        found.append("no leader: seats cannot move between servers until one is elected")
-    for server in pool.servers:
-        about = f"server {server.name} is "
-        if server.state != "up" and not any(line.startswith(about) for line in found):
-            found.append(about + server.state)
-    return found
+def shown_servers(pool: PoolView) -> list[ServerView]:
+    """The servers with their likely state: without a quorum the pool cannot mark one down."""
+    if pool.leader is not None or is_electing(pool):
+        return pool.servers
+    return [
+        replace(server, state="unreachable")
+        if not server.heard and server.state in ("up", "draining")
+        else server
+        for server in pool.servers
+    ]
+
+
+def is_electing(pool: PoolView) -> bool:
+    """Whether the pool is between two leaders, while a majority is connected and leases hold."""
+    heard = [server.heard for server in _voters(pool)]
+    holds_lease = pool.state in ("serving", "recovering", "draining")
+    return pool.leader is None and holds_lease and 2 * sum(heard) > len(heard)
+
+
+def concerns(pool: PoolView) -> list[Concern]:
+    """Alerts, planned work and advice: the server's, a missing leader, servers that are not up."""
+    found = list(concerns_of(pool))
+    if is_electing(pool):
+        found.append(alert("leader_changing", "the servers are electing a leader"))
+    elif pool.leader is None:
+        text = "no leader: seats cannot move between servers until one is elected"
+        found.append(alert("no_leader", text))
+    # Guests get no alerts from the server.
+    covered = {concern.about for concern in found if concern.topic == "servers"}
+    for server in shown_servers(pool):
+        if server.state != "up" and server.name not in covered:
+            code = _STATE_CODES.get(server.state, "server_unhealthy")
+            found.append(alert(code, f"server {server.name} is {server.state}", server.name))
+    return unique(found)
+
+
+def alerts(pool: PoolView) -> list[Concern]:
+    """What needs an administrator's attention."""
+    return list(filter(is_alert, concerns(pool)))
+
+
+def _voters(pool: PoolView) -> list[ServerView]:
+    return [server for server in pool.servers if server.state not in ("joining", "removing")]
 
 
 def headline(pool: PoolView, features: Sequence[FeatureView]) -> str:
     """The state of the pool: "All well", or the worst trouble; then the figures."""
-    servers = [server for server in pool.servers if server.state not in ("joining", "removing")]
+    servers = _voters(pool)
     down = [server.name for server in servers if server.state == "down"]
     in_use, there = sum(map(used, features)), sum(f.deployed for f in features)
     waited = [feature for feature in features if wanted(feature)]
     figures = (
         f"{len(servers) - len(down)} of {len(servers)} servers, {in_use} of {seats(there)} in use"
     )
+    if is_electing(pool):
+        return f"Electing a leader, seats are still granted: {figures}"
     if pool.leader is None:
         return "No server leads the pool: no seats can move, and soon none are granted"
+    if any(concern.code == "restore_pending" for concern in pool.concerns):
+        return "A backup is being restored: no seats are granted until that is done"
     if not pool.license.sequence:
         return "No license is installed: no program gets a seat"
     if waited:
@@ -56,7 +106,7 @@ def headline(pool: PoolView, features: Sequence[FeatureView]) -> str:
         return (
             f"{listed(down)} {'are' if len(down) > 1 else 'is'} down, the rest goes on: {figures}"
         )
-    if count := len(trouble(pool)):
+    if count := len(alerts(pool)):
         things = "one thing" if count == 1 else f"{count} things"
         return f"It works, with {things} to look at: {figures}"
     return f"All well: {figures}, nobody waits"

@@ -9,7 +9,7 @@ from typing import TypeVar
 from rich.cells import set_cell_size
 from rich.text import Text
 
-from licraft.cli.common.headline import headline, kept, trouble, used, wanted
+from licraft.cli.common.headline import alerts, headline, kept, used, wanted
 from licraft.cli.common.output import (
     Columns,
     fitting,
@@ -93,7 +93,7 @@ def _top(seen: Seen, view: View) -> list[Text]:
     if seen.silent:
         first = Text(printable(seen.silent), style="bold red")
     else:
-        well = not trouble(seen.pool) and not any(map(wanted, seen.features))
+        well = not alerts(seen.pool) and not any(map(wanted, seen.features))
         first = Text(
             printable(headline(seen.pool, seen.features)), style="bold" if well else "bold yellow"
         )

@@ -15,13 +15,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from licraft.core.audit import FIRST, AuditFault, AuditRecord, AuditTail, Gap, read_line
+from licraft.monitoring.alerts import Value, alert
+from licraft.pool_bodies import Concern
 
 log = logging.getLogger(__name__)
 
 MAX_BYTES = 8 * 1024 * 1024
 OLD_FILES = 16
 _TAIL_BYTES = 64 * 1024
-_UNWRITTEN = "the audit cannot be written"
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,13 +35,13 @@ class _End:
 
 
 class AuditLog:
-    """The audit files of one server; `trouble` has a line for each fault of them."""
+    """The audit files of one server; `trouble` has an alert for each of their problems."""
 
     def __init__(self, path: Path, max_bytes: int = MAX_BYTES) -> None:
         """Continue the file at `path`, which need not exist."""
         self._path = path
         self._max_bytes = max_bytes
-        self.trouble: list[str] = []
+        self.trouble: list[Concern] = []
         self._end = self._last()
         self._number = self._end.number  # The last record that is written or waits for it.
         self._waiting: list[str] = []
@@ -78,9 +79,10 @@ class AuditLog:
             self._waiting = []
             self._end = self._last()
             self._number = self._end.number
-            self._note(f"{self._path}: {_UNWRITTEN}: {fault.strerror}")
+            why = str(fault.strerror)
+            self._note("audit_unwritable", f"the audit cannot be written: {why}", detail=why)
         else:
-            self.trouble = [line for line in self.trouble if _UNWRITTEN not in line]
+            self.trouble = [found for found in self.trouble if found.code != "audit_unwritable"]
         finally:
             self._writing = None
 
@@ -88,8 +90,10 @@ class AuditLog:
         """Note trouble if the last record of the file has not the hash that the pool knows."""
         if sha256 != self._end.sha256:
             self._note(
-                f"{self._path}: its record {self._end.number} is not the pool's: it was altered,"
-                " or is another pool's; `licraft audit verify` tells more"
+                "audit_altered",
+                f"its record {self._end.number} is not the pool's: it was altered, or is another"
+                " pool's; `licraft audit verify` tells more",
+                record=self._end.number,
             )
 
     def _append(self, lines: list[str]) -> _End:
@@ -133,23 +137,27 @@ class AuditLog:
         try:
             ends = [_end_of(path) for path in (self._path, _numbered(self._path, 1))]
         except OSError as fault:
-            self._note(f"{self._path}: the audit cannot be read: {fault.strerror}")
+            why = str(fault.strerror)
+            self._note("audit_unreadable", f"the audit cannot be read: {why}", detail=why)
             return _End(0, FIRST, 0)
         (whole, lines), (_, older) = ends
         for text in [*reversed(lines), *reversed(older)]:
             try:
                 read = read_line(text)
             except AuditFault:
-                self._note(f"{self._path}: damaged near its end; `licraft audit verify` tells more")
+                self._note(
+                    "audit_damaged", "damaged near its end; `licraft audit verify` tells more"
+                )
                 continue
             if isinstance(read, AuditRecord):
                 return _End(read.number, read.sha256, whole)
         return _End(0, FIRST, whole)
 
-    def _note(self, text: str) -> None:
-        if text not in self.trouble:
-            log.error("%s", text)
-            self.trouble = [*self.trouble, text][-5:]
+    def _note(self, code: str, problem: str, **params: Value) -> None:
+        found = alert(code, f"{self._path}: {problem}", path=str(self._path), **params)
+        if found not in self.trouble:
+            log.error("%s", found.text)
+            self.trouble = [*(other for other in self.trouble if other.code != code), found]
 
 
 def audit_files(path: Path) -> list[Path]:

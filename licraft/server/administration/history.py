@@ -14,6 +14,7 @@ from licraft.clock import Clock, iso
 from licraft.core.table import FeatureSeats
 from licraft.monitoring.events import PoolEvent
 from licraft.monitoring.history import FeatureHistory, History
+from licraft.pool_bodies import Concern
 from licraft.server.administration.advice import Advice
 from licraft.server.administration.kept_seats import KeptSeats
 from licraft.server.events.denials import Denials
@@ -58,7 +59,7 @@ class UseHistory:
         self._last_denial: PoolEvent | None = denials.recent[-1] if denials.recent else None
         self._denied: Counter[str] = Counter()
         self._adding: Iterator[None] = iter(())
-        self.advice: list[str] = []
+        self.advice: list[Concern] = []
         """The advice on the last day, as of the last long step."""
 
     def tick(self) -> None:

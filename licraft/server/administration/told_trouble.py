@@ -9,8 +9,12 @@ import asyncio
 from collections.abc import Callable, Iterator
 
 import msgspec
+from msgspec.structs import replace
 
 from licraft.errors import PeerUnreachable
+from licraft.monitoring import legacy_alerts
+from licraft.monitoring.alerts import MAX_CHARS
+from licraft.pool_bodies import Concern
 from licraft.replication.engine import EngineStatus
 from licraft.server.log.here import Here
 
@@ -21,15 +25,17 @@ _SINCE = 3
 """The version of the log that a release knows if it takes such messages."""
 _EACH_S = 2.0
 _ASK_S = 2.0
-_MOST_LINES, _MOST_CHARS = 100, 1000
+_MAX_ALERTS = 100
 
 
 class OwnTrouble(msgspec.Struct, array_like=True):
-    """The trouble that only one server knows; later releases may add fields."""
+    """The alerts that only one server knows; later releases may add fields.
 
-    state: str
-    """Its state as the rest of a sentence, unless it serves."""
-    lines: list[str]
+    `state`, `lines` and `topics` are only for releases before state version 4, in their wording.
+    """
+
+    state: str = ""
+    lines: list[str] = []
     tokens: str = ""
     """A digest of the access tokens that it knows; empty without any."""
     certificate_ends_s: float | None = None
@@ -37,7 +43,10 @@ class OwnTrouble(msgspec.Struct, array_like=True):
     lacks_room: bool = False
     """Whether its disk is nearly full."""
     topics: list[str] = []
-    """The topic of each line."""
+    alerts: list[Concern] | None = None
+    """None in a message from an earlier release."""
+    state_alert: Concern | None = None
+    """Its state, unless it is serving."""
 
 
 _decode = msgspec.msgpack.Decoder(OwnTrouble).decode
@@ -61,7 +70,7 @@ class ToldTrouble:
         if now_s < self._due_s:
             return
         self._due_s = now_s + _EACH_S
-        body = msgspec.msgpack.encode(self._own())
+        body = msgspec.msgpack.encode(_with_legacy_fields(self._own(), self._here.name))
         servers = self._here.state.servers
         self._heard = {name: told for name, told in self._heard.items() if name in servers}
         for name in sorted(status.connected & servers.keys()):
@@ -89,8 +98,9 @@ class ToldTrouble:
     def take(self, server: str, body: bytes) -> bytes:
         """Keep the trouble of another server; raises MsgspecError if the message has none."""
         told = _decode(body.removeprefix(QUESTION))
-        told.state = told.state[:_MOST_CHARS]
-        told.lines = [line[:_MOST_CHARS] for line in told.lines[:_MOST_LINES]]
+        if told.alerts is None:
+            told = _from_legacy_fields(told, server)
+        told.alerts = [replace(c, text=c.text[:MAX_CHARS]) for c in told.alerts or ()][:_MAX_ALERTS]
         self._heard[server] = told
         return b""
 
@@ -100,10 +110,26 @@ class ToldTrouble:
             if server.acts and server.name in self._heard:
                 yield server.name, self._heard[server.name]
 
-    def state_of(self, server: str) -> str:
-        """The state of another server that is up, as it tells; empty if it serves."""
-        return next((told.state for name, told in self.heard() if name == server), "")
+    def state_of(self, server: str) -> Concern | None:
+        """The state that another server reports; None if it is serving or down."""
+        return next((told.state_alert for name, told in self.heard() if name == server), None)
 
     def last_of(self, server: str) -> OwnTrouble:
         """The trouble that a server has told last, also if it is down by now."""
-        return self._heard.get(server) or OwnTrouble("", [])
+        return self._heard.get(server) or OwnTrouble()
+
+
+def _with_legacy_fields(own: OwnTrouble, server: str) -> OwnTrouble:
+    state = legacy_alerts.text(own.state_alert) if own.state_alert else ""
+    return replace(
+        own,
+        state=state.removeprefix(f"server {server} "),
+        lines=[legacy_alerts.text(concern) for concern in own.alerts or ()],
+        topics=[concern.topic for concern in own.alerts or ()],
+    )
+
+
+def _from_legacy_fields(told: OwnTrouble, server: str) -> OwnTrouble:
+    state = legacy_alerts.parse(f"server {server} {told.state}") if told.state else None
+    found = [legacy_alerts.parse(line, server) for line in told.lines[:_MAX_ALERTS]]
+    return replace(told, state="", lines=[], alerts=found, state_alert=state)

@@ -1,23 +1,22 @@
-"""Lists the pool's present and coming faults for an administrator, as this server sees them."""
+"""Collects the pool's alerts and advice, as this server sees them."""
 
 from __future__ import annotations
 
 import hashlib
-import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import chain, repeat
+
+from msgspec.structs import replace
 
 from licraft.clock import iso
-from licraft.core.license import CodeStatus
-from licraft.core.state import ServerState, ServerStatus
-from licraft.monitoring.legacy_alerts import parse
-from licraft.pool_bodies import Concern, Topic
-from licraft.server.administration.advice import concern_of
+from licraft.monitoring import legacy_alerts
+from licraft.monitoring.alerts import Value, alert, unique
+from licraft.pool_bodies import Concern
+from licraft.server.administration import license_alerts
 from licraft.server.administration.audit_log import AuditLog
 from licraft.server.administration.notices import Notices
+from licraft.server.administration.server_alerts import ServerAlerts
 from licraft.server.administration.told_trouble import OwnTrouble, ToldTrouble
 from licraft.server.clients.access_rules import AccessRules
-from licraft.server.clients.answers import license_fault
 from licraft.server.events.stream import Events
 from licraft.server.events.usage_log import UsageLog
 from licraft.server.license.expiry import some
@@ -31,12 +30,12 @@ from licraft.values import shown_duration
 _CERTIFICATE_NOTICE_S = 30 * 86_400.0
 _CLOCK_NOTICE_S = 86_400.0
 _RESTORED_NOTICE_S = 7 * 86_400.0
-_NOT_TOLD = "people are not told of trouble: the log says why"
-_DRAINED = "is being drained: it grants nothing new, and sends its clients to the others"
+_CA = "peer_tls.ca"
+_CERTIFICATES = {"peer_tls": "its peer certificate", "api.tls": "the certificate in `api.tls`"}
 
 
 class Trouble:
-    """The lines that `licraft status` marks with `!`."""
+    """The alerts and advice that `licraft status` shows."""
 
     def __init__(
         self,
@@ -49,296 +48,162 @@ class Trouble:
         prover: Prover,
         usage_log: UsageLog,
         events: Events,
-        advice: Callable[[], list[str]],
+        advice: Callable[[], list[Concern]],
     ) -> None:
         self._here = here
-        self._lease = lease
         self._keeper = keeper
         self._audit_log = audit_log
         self._time = time
         self._rules = rules
         self._prover = prover
         self._usage_log = usage_log
-        self.told = ToldTrouble(here, self.own)
         self._advice = advice
-        self.notices = Notices(here, events, self.lines, self.advice, self._of_being_cut_off)
+        self.told = ToldTrouble(here, self.own)
+        self._servers = ServerAlerts(here, lease, self.told)
+        self.own_state = self._servers.own_predicate
+        self.cut_off_alert = self._servers.cut_off
+        self.notices = Notices(here, events, self.lines, self.advice, self._cut_off_text)
         self._certificates: dict[str, float] = {}
         self._files: Sequence[Concern | str] = []
         self._tokens: list[str] = []
         self._sources: list[Callable[[], Iterable[Concern]]] = []
 
+    def _cut_off_text(self) -> str:
+        found = self.cut_off_alert()
+        return found.text if found else ""
+
     def add_source(self, source: Callable[[], Iterable[Concern]]) -> None:
         """Add a function that returns current alerts of this server; its peers learn of them."""
         self._sources.append(source)
 
-    def note_certificate(self, what: str, ends_s: float | None) -> None:
-        """Note when a certificate that this server uses expires, in seconds since 1970."""
+    def note_certificate(self, setting: str, ends_s: float | None) -> None:
+        """Note when the certificate in `api.tls` or `peer_tls.ca` expires, as a Unix time."""
+        setting = _CA if _CA in setting else "api.tls"
         if ends_s is not None:
-            self._certificates[what] = ends_s
+            self._certificates[setting] = ends_s
 
     def note_files(self, found: Sequence[Concern | str]) -> None:
-        """Replace the list of faults in the files that this server's configuration names."""
+        """Replace the alerts about the files that this server's configuration names."""
         self._files = found
 
     def note_tokens(self, tokens: Iterable[str]) -> None:
-        """Note the access tokens that this server takes: all servers should have the same."""
+        """Note the access tokens that this server accepts: all servers should have the same."""
         self._tokens = sorted(tokens)
 
     def lines(self) -> list[Concern]:
-        """All trouble of the pool, one line each; first the faults that touch the most clients."""
-        me = self._here.name
+        """All alerts and planned work of the pool; first those that affect the most clients."""
         found = [
-            *self._of_servers(),
-            *_on("files", self._of_configuration(), me),
-            *_on("clocks", self._of_clocks(), me),
-            *_on("licenses", self._of_licenses()),
-            *_on("licenses", self._of_proofs()),
-            *self._of_seats(),
-            *_on("policy", self._of_policy()),
-            *_on("policy", self._of_reservations()),
-            *_on("licenses", self._of_license_files()),
-            *_on("files", self._of_tokens(), me),
+            *self._servers.all(),
+            *self._of_configuration(),
+            *self._of_clocks(),
+            *self._of_licenses(),
+            *self._of_tokens(),
             *self._of_files(),
-            *self._of_certificates(),
-            *(
-                Concern(line, topic, name)
-                for name, told in self.told.heard()
-                for line, topic in zip(
-                    told.lines, chain(told.topics, repeat("files")), strict=False
-                )
-            ),
+            *self._of_own_certificates(),
+            *self._of_peer_certificates(),
+            *(concern for _, told in self.told.heard() for concern in told.alerts or ()),
         ]
-        return [*{c.text: c if c.code else parse(c.text, c.about) for c in found}.values()]
+        return unique(_with_one_ca(found))
 
     def advice(self) -> list[Concern]:
-        """The advice on seats that lacked, one line for each topic, and on a restored pool."""
-        found = [concern_of(line) for line in self._advice()]
+        """The advice on seat shortages, and on a recently restored pool."""
+        found = list(self._advice())
         saved_s, restored_s = self._here.state.restored
         if restored_s and self._here.state.time_s < restored_s + _RESTORED_NOTICE_S:
-            line = (
+            text = (
                 f"this pool goes on from its state of {iso(saved_s)}: repeat later changes; seats"
                 " that were taken offline later may be used beyond the license until their end"
             )
-            found.append(Concern(line, "seats"))
-        return [parse(line.text) for line in found]
+            found.append(alert("pool_restored", text, saved=iso(saved_s)))
+        return found
 
     def own(self) -> OwnTrouble:
-        """The trouble of this server that the others cannot see."""
-        state = "" if self._lease.state_name() == "serving" else self.own_state()
+        """What only this server knows, for its peers."""
         found = [
-            *_on("files", self._of_configuration()),
-            *_on("clocks", self._of_clocks()),
+            *self._of_configuration(),
+            *self._of_clocks(),
             *self._of_files(),
-            *self._of_certificates(only_own=True),
+            *self._of_own_certificates(),
         ]
-        ends_s = self._here.status().certificate_ends_s.get(self._here.name)
-        tokens = self._digest_of_tokens()
-        lines, topics = [line.text for line in found], [line.topic for line in found]
-        return OwnTrouble(state, lines, tokens, ends_s, self._usage_log.lacks_room, topics)
+        return OwnTrouble(
+            tokens=self._digest_of_tokens(),
+            certificate_ends_s=self._here.status().certificate_ends_s.get(self._here.name),
+            lacks_room=self._usage_log.lacks_room,
+            alerts=found,
+            state_alert=self._servers.own(),
+        )
 
-    def own_state(self) -> str:
-        """The state of this server, as the rest of a sentence about it."""
-        match self._lease.state_name():
-            case "serving":
-                left_s = self._lease.lease_remaining_s()
-                return f"holds its lease for another {left_s:.1f} s"
-            case "recovering":
-                left_s = self._lease.recovering_s()
-                return f"grants nothing for another {left_s:.0f} s: its record was lost"
-            case "no_quorum":
-                return "does not hold its lease: it hears no majority of the pool"
-            case "draining" if not self._lease.stopping:
-                return _DRAINED
-            case "draining":
-                return "is stopping"
-            case "joining":
-                return "is joining the pool: it counts once the leader has sent it the log"
-            case "removing":
-                return "is being removed from the pool: it grants nothing"
-            case "removed":
-                return "was removed from the pool and can be stopped"
-            case "refused":
-                return f"is refused by the others: {self._here.status().turned_away}"
-            case _:
-                return "is starting: it looks for the other servers"
+    def _of_licenses(self) -> Iterator[Concern]:
+        state = self._here.state
+        yield from license_alerts.of_licenses(state)
+        yield from self._keeper.expiry.trouble()
+        yield from license_alerts.of_proofs(self._prover)
+        yield from license_alerts.of_excess_seats(state)
+        yield from license_alerts.of_write_offs(state)
+        yield from license_alerts.of_policy(self._rules)
+        yield from license_alerts.of_reservations(self._rules, state)
+        yield from license_alerts.of_license_conflicts(state)
 
-    def _of_being_cut_off(self) -> str:
-        """Why this server is no part of a working pool; empty if it is."""
-        me, state = self._here.name, self._lease.state_name()
-        if state in ("refused", "removed"):
-            return f"server {me} {self.own_state()}"
-        if state not in ("starting", "no_quorum"):
-            return ""
-        known = self._here.state.voters or [member.name for member in self._here.config.members]
-        missed = [name for name in known if name not in {me, *self._here.status().connected}]
-        line = f"server {me} grants no seats: it hears no majority of the pool"
-        return f"{line}, and misses {some(missed)}" if missed else line
-
-    def _of_servers(self) -> Iterator[Concern]:
-        me = self._here.name
-        if self._lease.state_name() != "serving":
-            yield Concern(f"server {me} {self.own_state()}", "servers", me)
-        for server in self._here.state.servers.values():
-            if server.name != me and (state := self._state_of(server)):
-                yield Concern(f"server {server.name} {state}", "servers", server.name)
-
-    def _state_of(self, server: ServerState) -> str:
-        """The state of another server, as the rest of a sentence; empty if it serves."""
-        if server.removing:
-            return "is being removed: it leaves when no client relies on its seats"
-        if server.status is ServerStatus.JOINING:
-            return "is joining the pool: it counts once the leader has sent it the log"
-        if server.status is ServerStatus.DOWN:
-            seats = "its seats may be borrowed" if server.reclaimed else "its seats are kept for it"
-            return f"is down: {'; '.join([*self._why_down(server.name), seats])}"
-        if server.status is ServerStatus.DRAINING:
-            return _DRAINED
-        return self.told.state_of(server.name)
-
-    def _why_down(self, server: str) -> Iterator[str]:
-        """The likely reasons: by the last message of a server, and by a look at its port."""
-        last, status = self.told.last_of(server), self._here.status()
-        if last.lacks_room:
-            yield "its disk was nearly full"
-        if server in status.silent and server not in status.connected:
-            yield status.silent[server]
-        elif (last.certificate_ends_s or math.inf) <= self._here.clock.wall():
-            yield "its peer certificate has expired"
-
-    def _of_configuration(self) -> Iterator[str]:
-        """Addresses and times in this server's configuration that are not the pool's."""
-        state, config = self._here.state, self._here.config
+    def _of_configuration(self) -> Iterator[Concern]:
+        """Addresses and timings in this server's configuration that differ from the pool's."""
+        me, state, config = self._here.name, self._here.state, self._here.config
         if not state.formed:
             return
-        known = state.servers.get(config.server)
+        known = state.servers.get(me)
         for member in config.members:
-            if known is not None and member.name == known.name and member.api != known.api:
-                yield (
-                    f"{known.name} is configured with the URL {member.api}, and the pool tells"
+            if known is not None and member.name == me and member.api != known.api:
+                text = (
+                    f"{me} is configured with the URL {member.api}, and the pool tells"
                     f" programs {known.api}: it takes over a URL at whose port the server listens"
                 )
-        for key, own, pools in (
+                yield alert("url_mismatch", text, me, url=member.api, pool_url=known.api)
+        for setting, own, pools in (
             ("lease", config.lease_s, state.lease_s),
             ("ttl", state.ttl_s if state.ttl_index else config.ttl_s, state.ttl_s),
             ("drift", config.drift, state.drift),
         ):
             if own != pools:
-                yield (
-                    f"{config.server} is configured with {key} {own:g}, "
+                text = (
+                    f"{me} is configured with {setting} {own:g}, "
                     f"the pool was formed with {pools:g}, which counts"
                 )
+                values = {"value": f"{own:g}", "pool_value": f"{pools:g}"}
+                yield alert("setting_mismatch", text, me, setting=setting, **values)
 
-    def _of_clocks(self) -> Iterator[str]:
+    def _of_clocks(self) -> Iterator[Concern]:
         """A wall clock that contradicts the pool clock: one of the two is wrong."""
         me, time = self._here.name, self._time
         if not self._here.state.clock_s:
             return
-        says, off = iso(self._here.state.time_s), _span(abs(time.behind_s()))
+        clock, offset = iso(self._here.state.time_s), _span(abs(time.behind_s()))
         if time.ahead():
-            yield (
-                f"the pool's clock says {says}, {off} ahead of {me}'s: if {me}'s is right, "
+            text = (
+                f"the pool's clock says {clock}, {offset} ahead of {me}'s: if {me}'s is right, "
                 "`licraft license set-clock` sets the pool's by it"
             )
+            yield alert("pool_clock_ahead", text, me, clock=clock, offset=offset)
         elif time.behind_s() > _CLOCK_NOTICE_S:
-            left_s = time.doubted_for_s()
-            yield (
-                f"the pool's clock says {says}, {off} behind {me}'s: set {me}'s if it is wrong"
-                + (f"; else it counts in {_span(left_s)}" if left_s else "")
+            wait = _span(left_s) if (left_s := time.doubted_for_s()) else ""
+            text = (
+                f"the pool's clock says {clock}, {offset} behind {me}'s: set {me}'s if it is wrong"
             )
+            text += f"; else it counts in {wait}" if wait else ""
+            yield alert("pool_clock_behind", text, me, clock=clock, offset=offset, accepted_in=wait)
 
-    def _of_licenses(self) -> Iterator[str]:
-        """A missing license, and features whose license codes do not count or soon will not."""
-        if self._here.state.formed and not self._here.state.license.sequence:
-            yield "no license is installed: licraft license install FILE"
-        features_by_fault: dict[str, list[str]] = {}
-        for seats in self._here.state.table.features.values():
-            if seats.status not in (CodeStatus.VALID, CodeStatus.EXPIRED) and not seats.gone:
-                features_by_fault.setdefault(license_fault(seats), []).append(seats.feature)
-        for fault, features in features_by_fault.items():
-            yield f"{some(features)}: {fault}"
-        yield from self._keeper.expiry.trouble()
-
-    def _of_proofs(self) -> Iterator[str]:
-        """Features of which programs that check their vendor's key get only some seats."""
-        for feature, seats, unbound in self._prover.divided():
-            bound = sum(seats.values())
-            if unbound:
-                yield (
-                    f"{feature}: only {bound} {'seat is' if bound == 1 else 'seats are'} bound to"
-                    " this pool's key, and programs that check their vendor's key get no others:"
-                    f" ask the vendor for bound codes that replace {some(unbound)}"
-                )
-            if len(seats) > 1:
-                each = ", ".join(f"{count} by {key or 'another'}" for key, count in seats.items())
-                yield (
-                    f"{feature}: licensed by several vendor keys ({each}), and programs that check"
-                    " their vendor's key get the seats of that key alone"
-                )
-
-    def _of_seats(self) -> Iterator[Concern]:
-        """Features with more seats in service than there should be."""
-        features = self._here.state.table.features.values()
-        over = [f"{seats.feature} over by {seats.over}" for seats in features if seats.over]
-        over += [
-            f"{seats.feature} at {name} over by {count}"
-            for seats in features
-            for name, count in seats.retiring.items()
-        ]
-        if over:
-            first = next(seats.feature for seats in features if seats.over or seats.retiring)
-            yield Concern(f"{some(over)}: falling as seats come back", "seats", first)
-        for kept in self._here.state.kept.values():
-            if (count := kept.written_off) > 0:
-                seats_of = f"{count} {'seat' if count == 1 else 'seats'} of {kept.feature}"
-                whose = " on ".join(name for name in kept.client[1:3] if name) or "somebody"
-                yield Concern(
-                    f"{seats_of} may be used beyond the license until {iso(kept.until_s)[:10]}:"
-                    f" what {whose} had offline was written off",
-                    "seats",
-                    kept.feature,
-                )
-
-    def _of_policy(self) -> Iterator[str]:
-        """A policy with lines that have no effect, or may mean something else."""
-        policy = self._rules.policy
-        if found := [*policy.faults, *policy.unclear]:
-            more = f", and {len(found) - 1} more" if len(found) > 1 else ""
-            yield f"policy {policy.number}, {found[0]}{more}"
-
-    def _of_reservations(self) -> Iterator[str]:
-        """Features of which a policy reserves more seats than there are now."""
-        found = []
-        for feature, reserved in self._rules.all_reserved().items():
-            seats = self._here.state.table.features.get(feature)
-            if seats is not None and seats.status is CodeStatus.VALID:
-                there = seats.deployed - seats.over
-                if reserved > there:
-                    found.append(f"{reserved} seats of {feature}, of {there}")
-        if found:
-            policy = self._rules.policy.number
-            yield f"policy {policy} reserves {some(found)}: its last reservations get what is left"
-
-    def _of_license_files(self) -> Iterator[str]:
-        state = self._here.state
-        for name in state.license_conflicts:
-            yield (
-                f"server {name} was given another license file than the pool's number "
-                f"{state.license.sequence}, which stays: `licraft license diff` shows how they"
-                f" differ; install a greater number, or mend that file and SIGHUP {name}"
-            )
-
-    def _of_tokens(self) -> Iterator[str]:
-        """Servers with different access tokens: some refuse programs that others accept."""
+    def _of_tokens(self) -> Iterator[Concern]:
+        """Servers with different access tokens: some refuse clients that others accept."""
         tokens = {name: told.tokens for name, told in self.told.heard()}
         tokens[self._here.name] = self._digest_of_tokens()
         alike: dict[str, list[str]] = {}
         for name in sorted(tokens):
             alike.setdefault(tokens[name], []).append(name)
         if len(alike) > 1:
-            yield (
-                f"{' and '.join(map(some, alike.values()))} have different access tokens: give all"
-                " servers the same files, and reload them"
+            groups, servers = " and ".join(map(some, alike.values())), ",".join(sorted(tokens))
+            text = (
+                f"{groups} have different access tokens: give all servers the same files, and"
+                " reload them"
             )
+            yield alert("tokens_differ", text, groups=groups, reported_by=servers)
 
     def _digest_of_tokens(self) -> str:
         """The same at all servers with the same tokens; nobody else can compare it with any."""
@@ -348,48 +213,63 @@ class Trouble:
         return digest.hexdigest() if self._tokens else ""
 
     def _of_files(self) -> Iterator[Concern]:
-        """Files of this server that are missing or faulty, or that it cannot write."""
+        """Alerts of this server's components. One without a subject gets this server's name."""
         me = self._here.name
         for source in self._sources:
             yield from source()
-        for line in (
+        for found in (
             *self._keeper.trouble,
             *self._audit_log.trouble,
             *self._usage_log.trouble,
-            *([_NOT_TOLD] if self.notices.faults else []),
+            *(["people are not told of trouble: the log says why"] if self.notices.faults else []),
             *self._files,
         ):
-            if isinstance(line, Concern):
-                yield line
-                continue
-            text = line if f"{me}'s" in line else f"server {me}: {line}"
-            yield Concern(text, "notices" if line == _NOT_TOLD else "files", me)
-
-    def _of_certificates(self, *, only_own: bool = False) -> Iterator[Concern]:
-        """Certificates that expire soon: without one a server is cut off."""
-        now_s, me = self._here.clock.wall(), self._here.name
-        # A server that tells its trouble names its own one: it may have read another meanwhile.
-        tell = {name for name, _ in self.told.heard()}
-        peers = {
-            name: ends_s
-            for name, ends_s in self._here.status().certificate_ends_s.items()
-            if name == me or not (only_own or name in tell)
-        }
-        for name, what, ends_s in (
-            *((name, "its peer certificate", ends_s) for name, ends_s in sorted(peers.items())),
-            *((self._here.name, what, ends_s) for what, ends_s in self._certificates.items()),
-        ):
-            if ends_s <= now_s:
-                text = f"server {name}: {what} has expired: give it a new one"
-            elif ends_s - now_s <= _CERTIFICATE_NOTICE_S:
-                text = f"server {name}: {what} expires on {iso(ends_s)[:10]}: give it a new one"
+            if isinstance(found, str):
+                text = found if f"{me}'s" in found else f"server {me}: {found}"
+                yield legacy_alerts.parse(text, me)
+            elif found.about:
+                yield found
             else:
-                continue
-            yield Concern(text, "certificates", name)
+                yield alert(found.code, f"server {me}: {found.text}", me, **found.params)
+
+    def _of_own_certificates(self) -> Iterator[Concern]:
+        me, ends = self._here.name, self._here.status().certificate_ends_s
+        if me in ends:
+            yield from self._of_certificate(me, "peer_tls", ends[me])
+        for setting, ends_s in self._certificates.items():
+            yield from self._of_certificate(me, setting, ends_s)
+
+    def _of_peer_certificates(self) -> Iterator[Concern]:
+        """The certificates of peers that do not report their own, which may be newer."""
+        reporting = {self._here.name, *(name for name, _ in self.told.heard())}
+        for name, ends_s in sorted(self._here.status().certificate_ends_s.items()):
+            if name not in reporting:
+                yield from self._of_certificate(name, "peer_tls", ends_s)
+
+    def _of_certificate(self, server: str, setting: str, ends_s: float) -> Iterator[Concern]:
+        """An alert if a certificate expires soon: without it a server is cut off."""
+        left_s = ends_s - self._here.clock.wall()
+        if left_s > _CERTIFICATE_NOTICE_S:
+            return
+        params: dict[str, Value] = {"day": iso(ends_s)[:10], "expired": int(left_s <= 0)}
+        expiry = "has expired" if left_s <= 0 else f"expires on {params['day']}"
+        if setting == _CA:
+            text = f"the certificate authority in `{_CA}` {expiry}: run `licraft renew`"
+            yield alert("ca_expiry", text, reported_by=server, **params)
+        else:
+            text = f"server {server}: {_CERTIFICATES[setting]} {expiry}: give it a new one"
+            yield alert("certificate_expiry", text, server, certificate=setting, **params)
 
 
-def _on(topic: Topic, lines: Iterable[str], about: str = "") -> list[Concern]:
-    return [Concern(line, topic, about) for line in lines]
+def _with_one_ca(concerns: Sequence[Concern]) -> list[Concern]:
+    """Merge the servers' reports of their common CA into one alert, with the earliest expiry."""
+    others = [concern for concern in concerns if concern.code != "ca_expiry"]
+    reports = [concern for concern in concerns if concern.code == "ca_expiry"]
+    if not reports:
+        return others
+    first = min(reports, key=lambda report: str(report.params.get("day", "")))
+    servers = ",".join(sorted(str(report.params["reported_by"]) for report in reports))
+    return [*others, replace(first, params={**first.params, "reported_by": servers})]
 
 
 def _span(seconds: float) -> str:

@@ -21,13 +21,14 @@ from licraft.core.license_expiry import Expiring, by_feature, expired, expiring,
 from licraft.core.outcomes import Code
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
+from licraft.monitoring.alerts import MAX_LISTED, alert, group_params
+from licraft.pool_bodies import Concern
 from licraft.server.log.here import Here
 from licraft.server.seats.tokens import TokenMint
 from licraft.wire import HeartbeatAnswer, HeartbeatRequest, HeartbeatResult, Problem
 
 log = logging.getLogger(__name__)
 
-_NAMED = 5
 _EXPIRED = -1  # in place of the days of a notice
 
 HeartbeatsResult = tuple[int, HeartbeatAnswer | Problem]
@@ -65,10 +66,10 @@ class Expiry:
         soon = {(e.feature, e.day, e.notice): e for e in self._soon.values()}
         gone = {(feature, day, _EXPIRED): feature for feature, day in self._gone.items()}
         told, self._told = self._told, soon.keys() | gone.keys()
-        for line in _soon_lines(soon[key] for key in soon.keys() - told):
-            log.warning("%s", line)
-        for line in self._gone_lines({gone[key]: key[1] for key in gone.keys() - told}):
-            log.error("%s", line)
+        for found in _expiring_alerts(soon[key] for key in soon.keys() - told):
+            log.warning("%s", found.text)
+        for found in self._expired_alerts({gone[key]: key[1] for key in gone.keys() - told}):
+            log.error("%s", found.text)
 
     def notice(self, feature: str) -> Expiring | None:
         """The seats of a feature that expire within 30 days, if there are any."""
@@ -86,9 +87,9 @@ class Expiry:
             self._last_days[feature] = last_day(own, *which)
         return self._last_days[feature]
 
-    def trouble(self) -> list[str]:
-        """Past and coming expiries, in lines for administrators, one for each day."""
-        return self._gone_lines(self._gone) + _soon_lines(self._soon.values())
+    def trouble(self) -> list[Concern]:
+        """Alerts for past and coming expiries, one for each day."""
+        return self._expired_alerts(self._gone) + _expiring_alerts(self._soon.values())
 
     def any_ended(self) -> bool:
         """Whether the holders of any feature are not renewed any more."""
@@ -122,16 +123,17 @@ class Expiry:
             return _later(answer, lost)
         return _merged(answer, lost)
 
-    def _gone_lines(self, gone: dict[str, date]) -> list[str]:
-        lines = []
+    def _expired_alerts(self, gone: dict[str, date]) -> list[Concern]:
+        found = []
         for day, features in _by_day(gone):
-            renewed_s = _end_s(day) + self._grace_s
-            line = f"{some(features)}: expired on {day}: ask the vendor for a new code"
-            if self.state.time_s < renewed_s:
-                until = datetime.fromtimestamp(renewed_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
-                line += f"; checkouts are renewed until {until}"
-            lines.append(line)
-        return lines
+            grace_end_s, until = _end_s(day) + self._grace_s, ""
+            text = f"{some(features)}: expired on {day}: ask the vendor for a new code"
+            if self.state.time_s < grace_end_s:
+                until = datetime.fromtimestamp(grace_end_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
+                text += f"; checkouts are renewed until {until}"
+            params = group_params(features) | {"day": str(day), "grace_until": until}
+            found.append(alert("license_expiry", text, features[0], expired=1, **params))
+        return found
 
 
 async def _later(
@@ -156,16 +158,19 @@ def _end_s(day: date) -> float:
     return datetime.combine(day, time(), UTC).timestamp() + timedelta(days=1).total_seconds()
 
 
-def _soon_lines(soon: Iterable[Expiring]) -> list[str]:
+def _expiring_alerts(soon: Iterable[Expiring]) -> list[Concern]:
     by_day = sorted(soon, key=lambda e: (e.day, e.feature))
-    lines = []
+    found = []
     for day, group in groupby(by_day, lambda e: e.day):
         rows = list(group)
         names = [f"{e.feature} ({e.seats} seats)" for e in rows]
         days = rows[0].days
         when = "today" if days == 0 else "tomorrow" if days == 1 else f"in {days} days"
-        lines.append(f"{some(names)}: expires on {day}, {when}, at the end of the day (UTC)")
-    return lines
+        text = f"{some(names)}: expires on {day}, {when}, at the end of the day (UTC)"
+        params = group_params([e.feature for e in rows], seats=[e.seats for e in rows])
+        params |= {"day": str(day), "days": days}
+        found.append(alert("license_expiry", text, rows[0].feature, **params))
+    return found
 
 
 def _by_day(gone: dict[str, date]) -> list[tuple[date, list[str]]]:
@@ -177,5 +182,5 @@ def _by_day(gone: dict[str, date]) -> list[tuple[date, list[str]]]:
 
 def some(names: list[str]) -> str:
     """List the first names, and how many more there are."""
-    more = len(names) - _NAMED
-    return ", ".join(names[:_NAMED]) + (f" and {more} more" if more > 0 else "")
+    more = len(names) - MAX_LISTED
+    return ", ".join(names[:MAX_LISTED]) + (f" and {more} more" if more > 0 else "")

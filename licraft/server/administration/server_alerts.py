@@ -1,0 +1,130 @@
+"""Alerts about the state of the pool's servers: down, recovering, draining and so on."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from licraft.core.state import ServerState, ServerStatus
+from licraft.monitoring.alerts import alert
+from licraft.pool_bodies import Concern
+from licraft.server.administration.told_trouble import ToldTrouble
+from licraft.server.license.expiry import some
+from licraft.server.log.here import Here
+from licraft.server.log.server_lease import ServerLease
+
+_DRAINING = "is being drained: it grants nothing new, and sends its clients to the others"
+_JOINING = "is joining the pool: it counts once the leader has sent it the log"
+
+
+class ServerAlerts:
+    """The state of each server, as this server sees it."""
+
+    def __init__(self, here: Here, lease: ServerLease, peers: ToldTrouble) -> None:
+        self._here = here
+        self._lease = lease
+        self._peers = peers
+
+    def all(self) -> Iterator[Concern]:
+        """An alert for each server that is not simply serving, this one first."""
+        if own := self.own():
+            yield own
+        for server in self._here.state.servers.values():
+            if server.name != self._here.name and (found := self._of_peer(server)):
+                yield found
+
+    def own(self) -> Concern | None:
+        """The state of this server, unless it is serving."""
+        me, (code, predicate) = self._here.name, self._own_state()
+        text = f"server {me} {predicate}"
+        match code:
+            case "":
+                return None
+            case "server_recovering":
+                return alert(code, text, me, seconds=round(self._lease.recovering_s()))
+            case "server_refused":
+                return alert(code, text, me, detail=self._here.status().turned_away)
+            case "server_removing":
+                return alert(code, text, me, self_reported=1)
+            case _:
+                return alert(code, text, me)
+
+    def own_predicate(self) -> str:
+        """The state of this server, as the rest of a sentence about it."""
+        return self._own_state()[1]
+
+    def cut_off(self) -> Concern | None:
+        """Why this server is not part of a working pool; None if it is."""
+        me, state = self._here.name, self._lease.state_name()
+        if state in ("refused", "removed"):
+            return self.own()
+        if state not in ("starting", "no_quorum"):
+            return None
+        known = self._here.state.voters or [member.name for member in self._here.config.members]
+        missing = some([name for name in known if name not in {me, *self._here.status().connected}])
+        text = f"server {me} grants no seats: it hears no majority of the pool"
+        text += f", and misses {missing}" if missing else ""
+        return alert("quorum_lost", text, me, missing=missing)
+
+    def _own_state(self) -> tuple[str, str]:
+        """The code of this server's alert (empty if it is serving), and its state in words."""
+        match self._lease.state_name():
+            case "serving":
+                return "", f"holds its lease for another {self._lease.lease_remaining_s():.1f} s"
+            case "recovering":
+                left_s = self._lease.recovering_s()
+                predicate = f"grants nothing for another {left_s:.0f} s: its record was lost"
+                return "server_recovering", predicate
+            case "no_quorum":
+                predicate = "does not hold its lease: it hears no majority of the pool"
+                return "server_no_quorum", predicate
+            case "draining" if not self._lease.stopping:
+                return "server_draining", _DRAINING
+            case "draining":
+                return "server_stopping", "is stopping"
+            case "joining":
+                return "server_joining", _JOINING
+            case "removing":
+                return "server_removing", "is being removed from the pool: it grants nothing"
+            case "removed":
+                return "server_removed", "was removed from the pool and can be stopped"
+            case "refused":
+                reason = self._here.status().turned_away
+                return "server_refused", f"is refused by the others: {reason}"
+            case _:
+                return "server_starting", "is starting: it looks for the other servers"
+
+    def _of_peer(self, server: ServerState) -> Concern | None:
+        name = server.name
+        if server.removing:
+            text = f"server {name} is being removed: it leaves when no client relies on its seats"
+            return alert("server_removing", text, name)
+        if server.status is ServerStatus.JOINING:
+            return alert("server_joining", f"server {name} {_JOINING}", name)
+        if server.status is ServerStatus.DOWN:
+            reasons = list(self._likely_reasons(name))
+            seats = "its seats may be borrowed" if server.reclaimed else "its seats are kept for it"
+            text = f"server {name} is down: {'; '.join([*reasons, seats])}"
+            detail = "; ".join(reasons)
+            return alert("server_down", text, name, detail=detail, reclaimed=int(server.reclaimed))
+        if name not in self._here.status().connected and self._has_no_quorum():
+            # Without a quorum nobody can mark it down, so the replicated state is stale.
+            detail = "; ".join(self._likely_reasons(name)) or "there is no connection to it"
+            text = f"server {name} is unreachable from {self._here.name}: {detail}"
+            return alert("server_unreachable", text, name, detail=detail)
+        if server.status is ServerStatus.DRAINING:
+            return alert("server_draining", f"server {name} {_DRAINING}", name)
+        return self._peers.state_of(name)
+
+    def _has_no_quorum(self) -> bool:
+        return self._lease.state_name() in ("starting", "no_quorum")
+
+    def _likely_reasons(self, server: str) -> Iterator[str]:
+        """Why a server is away, judging by its last message and by a probe of its port."""
+        last, status = self._peers.last_of(server), self._here.status()
+        if last.lacks_room:
+            yield "its disk was nearly full"
+        if server in status.silent and server not in status.connected:
+            yield status.silent[server]
+        elif (last.certificate_ends_s or math.inf) <= self._here.clock.wall():
+            yield "its peer certificate has expired"
