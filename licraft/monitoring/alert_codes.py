@@ -19,8 +19,8 @@ class AlertType:
     """The parameters that tell two alerts with the same code and subject apart."""
     local: bool = False
     """Only the server that is its subject can tell whether it still applies."""
-    grouped: bool = False
-    """It lists several `features`. Its subject is the first one and not part of its identity."""
+    pool_wide: bool = False
+    """It covers several features or servers. Its subject is one of them, and not its identity."""
     advice: bool = False
     admin_only: bool = False
     """It would help an attacker, so only administrators may read it."""
@@ -56,6 +56,8 @@ CODES: dict[str, AlertType] = {
     "port_mismatch": AlertType("files", "warning", local=True),
     "expiry_grace_short": AlertType("files", "warning", local=True),
     "reload_failed": AlertType("files", "warning", _RELOAD, ("step",), local=True),
+    "mail_user_ignored": AlertType("files", "warning", local=True),
+    "restart_refused": AlertType("files", "warning", _RELOAD, local=True),
     "data_dir_copied": AlertType("files", "warning", local=True),
     "secret_readable": AlertType(
         "files", "warning", "chmod o-rwx {path}", ("setting",), local=True, admin_only=True
@@ -63,7 +65,10 @@ CODES: dict[str, AlertType] = {
     "token_guessable": AlertType(
         "files", "critical", identity=("path", "line"), local=True, admin_only=True
     ),
-    "tokens_differ": AlertType("files", "warning", "licraft deploy"),
+    "token_line_ignored": AlertType(
+        "files", "warning", _RELOAD, ("path", "line"), local=True, admin_only=True
+    ),
+    "tokens_differ": AlertType("files", "warning", "licraft deploy", pool_wide=True),
     "disk_slow": AlertType("files", "warning", local=True),
     "audit_unwritable": AlertType("files", "warning", local=True),
     "audit_unreadable": AlertType("files", "warning", local=True),
@@ -78,7 +83,7 @@ CODES: dict[str, AlertType] = {
     "certificate_expiry": AlertType(
         "certificates", "warning", _RENEW, ("certificate",), local=True
     ),
-    "ca_expiry": AlertType("certificates", "warning", _RENEW),
+    "ca_expiry": AlertType("certificates", "warning", _RENEW, pool_wide=True),
     "client_ca_expiry": AlertType(
         "certificates", "warning", "licraft pool set --dismiss-old-ca", ("day",)
     ),
@@ -89,20 +94,20 @@ CODES: dict[str, AlertType] = {
     "notifications_failing": AlertType("notices", "warning", "licraft notify", local=True),
     # Licenses, seats and the policy
     "no_license": AlertType("licenses", "critical", _INSTALL),
-    "license_expiry": AlertType("licenses", "warning", _INSTALL, ("day",), grouped=True),
-    "license_invalid": AlertType("licenses", "warning", "", ("status", "starts"), grouped=True),
+    "license_expiry": AlertType("licenses", "warning", _INSTALL, ("day",), pool_wide=True),
+    "license_invalid": AlertType("licenses", "warning", "", ("status", "starts"), pool_wide=True),
     "license_conflict": AlertType("licenses", "warning", "licraft license diff", local=True),
     "seats_unbound": AlertType("licenses", "warning", "licraft license request"),
     "several_vendor_keys": AlertType("licenses", "warning"),
-    "seats_over": AlertType("seats", "warning", grouped=True),
+    "seats_over": AlertType("seats", "warning", pool_wide=True),
     "seats_written_off": AlertType("seats", "warning", identity=("holder", "until")),
     "policy_problem": AlertType("policy", "warning", identity=("policy",)),
-    "policy_overbooked": AlertType("policy", "warning", grouped=True),
+    "policy_overbooked": AlertType("policy", "warning", pool_wide=True),
     # Advice
-    "often_full": AlertType("full", "info", "licraft report usage", grouped=True, advice=True),
-    "denials_rising": AlertType("denials", "info", grouped=True, advice=True),
-    "overdraft_used": AlertType("overdraft", "info", grouped=True, advice=True),
-    "offline_shortage": AlertType("offline", "info", grouped=True, advice=True),
+    "often_full": AlertType("full", "info", "licraft report usage", advice=True),
+    "denials_rising": AlertType("denials", "info", advice=True),
+    "overdraft_used": AlertType("overdraft", "info", advice=True),
+    "offline_shortage": AlertType("offline", "info", advice=True),
     "pool_restored": AlertType("seats", "info", advice=True),
     # Shown in place of `admin_only` alerts to callers who may not read them
     "admin_warning": AlertType("files", "warning"),

@@ -18,7 +18,7 @@ Value = str | int | float
 
 MAX_CHARS = 1000
 MAX_LISTED = 5
-"""A grouped alert names this many features, and counts the rest."""
+"""An alert about several features names this many, and counts the rest."""
 _REMINDER_DAYS = (1, 7, 14)
 _SEVERITIES = get_args(Severity)
 _FROM_NEWER_RELEASE = AlertType("files", "warning")
@@ -38,7 +38,7 @@ def alert(code: str, text: str, about: str = "", /, **params: Value) -> Concern:
 
 
 def group_params(features: Sequence[str], **columns: Sequence[Value]) -> dict[str, Value]:
-    """The parameters of a grouped alert: comma-separated lists, and how many `more` there are."""
+    """Parameters for several features: comma-separated lists, and how many `more` there are."""
     lists: dict[str, Sequence[Value]] = {"features": features, **columns}
     params: dict[str, Value] = {
         name: ",".join(map(str, values[:MAX_LISTED])) for name, values in lists.items()
@@ -54,7 +54,7 @@ def type_of(concern: Concern) -> AlertType:
 def key(concern: Concern) -> str:
     """The identity of an alert: its code, subject and identifying parameters, joined by `/`."""
     alert_type = type_of(concern)
-    subject = "" if alert_type.grouped else concern.about
+    subject = "" if alert_type.pool_wide else concern.about
     parts = [concern.code, subject, *(concern.params.get(n, "") for n in alert_type.identity)]
     return "/".join(str(p).replace("%", "%25").replace("/", "%2F") for p in parts).rstrip("/")
 
@@ -83,7 +83,7 @@ def has_escalated(current: Concern, notified: Concern) -> bool:
     return (
         _SEVERITIES.index(current.severity) > _SEVERITIES.index(notified.severity)
         or _reminder(current) < _reminder(notified)
-        or (type_of(current).grouped and _has_grown(current, notified))
+        or ("features" in current.params and _has_grown(current, notified))
     )
 
 

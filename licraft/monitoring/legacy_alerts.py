@@ -198,7 +198,9 @@ def parse(line: str, server: str = "") -> Concern:
         values |= wording.when
         if wording.code == "tokens_differ":
             values["reported_by"] = ",".join(re.split(", | and ", values["groups"]))
-        first = values["features"].partition(",")[0] if CODES[wording.code].grouped else ""
+        first = (
+            values.get("features", "").partition(",")[0] if CODES[wording.code].pool_wide else ""
+        )
         return alert(wording.code, line, values.pop("about", first), **values)
     named = re.match(r"server ([^\s:]+)", line)
     return alert("other", line, named[1] if named else server, key=_key_of(line))

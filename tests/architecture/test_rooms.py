@@ -41,7 +41,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "core": (),
     "people": (),
     "policies": ("errors", "monitoring", "people", "values", "wire", "yaml_text"),
-    "configuration": ("errors", "monitoring.alerts", "pool_bodies", "texts", "values", "yaml_text"),
+    "configuration": ("errors", "texts", "values", "yaml_text"),
     "licensing": ("core", "errors", "texts", "values", "wire", "yaml_text"),
     "vendor": ("core.license", "errors", "licensing"),
     "replication": ("core", "errors", "machine", "texts", "wire"),

@@ -93,7 +93,7 @@ async def fast_clock(pool, _):
     pool.clocks[ODD].set_wall(pool.clocks[ODD].wall() + 9 * DAY_S)
 
 
-@causes("expires on ..., at the end of the day (UTC)", "licenses")
+@causes("expires on ..., at the end of the day (UTC)", "licenses", "cad")
 async def ending(pool, _):
     await pool.install({"cad": 9}, expires=date(2026, 11, 30))
 
@@ -104,7 +104,7 @@ async def smaller(pool, _):
     await pool.install({"cad": 2})
 
 
-@causes("was given another license file than the pool's number", "licenses")
+@causes("was given another license file than the pool's number", "licenses", ODD)
 async def other_file(pool, _):
     pool.given_license(ODD).write_text(pool.license_text({"cad": 5}, sequence=1))
     pool.server(ODD).keeper.reread()
@@ -134,7 +134,7 @@ async def without_key(pool, _):
 
 @causes("... expires on ...: give it a new one", "certificates", ODD)
 async def old_certificate(pool, _):
-    pool.server(ODD).note_certificate("its certificate", pool.clocks[ODD].wall() + 9 * DAY_S)
+    pool.server(ODD).note_certificate("api.tls", pool.clocks[ODD].wall() + 9 * DAY_S)
 
 
 @causes("the license copy cannot be written", "files", ODD)

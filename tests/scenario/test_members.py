@@ -2,7 +2,7 @@
 
 import pytest
 
-from licraft.cli.status import trouble
+from licraft.cli.common.headline import concerns
 from licraft.testing import InProcessPool
 from licraft.wire import Authorization, CheckoutRequest, Problem, ServerAnswer, ServerRequest
 
@@ -68,18 +68,17 @@ async def test_held_seats_come_back_when_no_client_can_rely_on_them():
         assert pool.server("gamma").may_grant() is False
 
 
-async def test_a_server_that_joins_leaves_or_drains_is_one_line_of_trouble():
+async def test_a_server_that_joins_leaves_or_drains_is_shown_once_as_planned_work():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
         await pool.server("alpha").add_server(ServerRequest("delta", "http://d:1", "d:2"))
         await pool.server("alpha").drain("gamma", on=True)
         await pool.advance(1.0)
         for name in ("alpha", "gamma"):
-            lines = trouble(pool.server(name).pool())
-            about = [line.partition(":")[0] for line in lines]
-            assert sorted(about) == [
-                "server delta is joining the pool",
-                "server gamma is being drained",
+            found = concerns(pool.server(name).pool())
+            assert sorted((c.code, c.about, c.severity) for c in found) == [
+                ("server_draining", "gamma", "info"),
+                ("server_joining", "delta", "info"),
             ]
 
 
@@ -92,7 +91,7 @@ async def test_a_server_that_is_being_removed_is_never_shown_as_down():
         while "gamma" in servers(pool):
             view, state = pool.server("alpha").pool(), pool.server("alpha").state
             was_down = was_down or state.servers["gamma"].down_index > 0
-            assert trouble(view) == [
+            assert [concern.text for concern in concerns(view)] == [
                 "server gamma is being removed: it leaves when no client relies on its seats"
             ]
             await pool.advance(0.5)

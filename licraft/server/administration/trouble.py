@@ -203,7 +203,7 @@ class Trouble:
                 f"{groups} have different access tokens: give all servers the same files, and"
                 " reload them"
             )
-            yield alert("tokens_differ", text, groups=groups, reported_by=servers)
+            yield alert("tokens_differ", text, self._here.name, groups=groups, reported_by=servers)
 
     def _digest_of_tokens(self) -> str:
         """The same at all servers with the same tokens; nobody else can compare it with any."""
@@ -255,7 +255,7 @@ class Trouble:
         expiry = "has expired" if left_s <= 0 else f"expires on {params['day']}"
         if setting == _CA:
             text = f"the certificate authority in `{_CA}` {expiry}: run `licraft renew`"
-            yield alert("ca_expiry", text, reported_by=server, **params)
+            yield alert("ca_expiry", text, server, reported_by=server, **params)
         else:
             text = f"server {server}: {_CERTIFICATES[setting]} {expiry}: give it a new one"
             yield alert("certificate_expiry", text, server, certificate=setting, **params)

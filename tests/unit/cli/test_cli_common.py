@@ -6,10 +6,10 @@ from operator import itemgetter
 import click
 from click.testing import CliRunner
 
+from licraft.cli.common.headline import concerns
 from licraft.cli.common.options import DEFAULT_URL, PoolOptions, pool_options
 from licraft.cli.common.output import print_json, print_table
 from licraft.cli.main import cli
-from licraft.cli.status import trouble
 from licraft.wire import LicenseView, PoolView, ServerView
 
 
@@ -101,6 +101,10 @@ def pool_view(**changes: object) -> PoolView:
     return view
 
 
+def trouble(view):
+    return [concern.text for concern in concerns(view)]
+
+
 def test_a_healthy_pool_has_no_trouble():
     assert trouble(pool_view()) == []
 
@@ -112,7 +116,7 @@ def test_what_the_server_says_of_another_is_not_said_twice():
 
 
 def test_trouble_is_what_the_server_says_and_what_its_figures_say():
-    down = ServerView("beta", "follower", "down", "http://b", 1, None, 0, 10)
+    down = ServerView("beta", "follower", "down", "http://b", 1, None, 0, 10, heard=False)
     view = pool_view(
         leader=None, servers=[down], license=LicenseView(0, ""), trouble=["disk nearly full"]
     )

@@ -2,7 +2,7 @@
 
 import pytest
 
-from licraft.cli.common.headline import headline
+from licraft.cli.common.headline import alerts, headline, shown_servers
 from licraft.cli.common.output import fitted, listed
 from licraft.wire import (
     BorrowingView,
@@ -25,6 +25,15 @@ def pool(
     return PoolView(
         "acme", "alpha", "serving", leader, 3, 9, [], servers, license, list(trouble), "1"
     )
+
+
+def without_quorum(state: str = "no_quorum") -> PoolView:
+    """The pool as alpha sees it after the others have stopped."""
+    seen = pool(leader=None)
+    seen.state = state
+    for server in seen.servers[1:]:
+        server.heard = False
+    return seen
 
 
 def seats(name: str, in_use: int, *, waiting: int = 0, elsewhere: int = 0) -> FeatureView:
@@ -69,6 +78,11 @@ FIGURES = "3 of 3 servers, 107 of 200 seats in use"
         ),
         (
             pool(leader=None),
+            seats("cad", 100),
+            f"Electing a leader, seats are still granted: {FIGURES}",
+        ),
+        (
+            without_quorum(),
             seats("cad", 0, waiting=3),
             "No server leads the pool: no seats can move, and soon none are granted",
         ),
@@ -77,6 +91,21 @@ FIGURES = "3 of 3 servers, 107 of 200 seats in use"
 def test_the_worst_trouble_comes_first(seen, cad, said):
     assert headline(seen, [cad, seats("sim", 7)]) == said
     assert len(said) <= 80
+
+
+def test_a_change_of_leader_is_no_alert():
+    assert alerts(pool(leader=None)) == []
+
+
+@pytest.mark.parametrize("state", ["serving", "no_quorum"])
+def test_without_a_quorum_stopped_servers_are_not_shown_as_up(state):
+    seen = without_quorum(state)
+    assert [server.state for server in shown_servers(seen)] == ["up", "unreachable", "unreachable"]
+    assert [(found.code, found.about) for found in alerts(seen)] == [
+        ("no_leader", ""),
+        ("server_unreachable", "beta"),
+        ("server_unreachable", "gamma"),
+    ]
 
 
 def test_long_lists_are_cut():

@@ -3,7 +3,7 @@
 import pytest
 
 from licraft.monitoring.history import FeatureHistory
-from licraft.monitoring.troubles import topic_of
+from licraft.monitoring.legacy_alerts import parse, text
 from licraft.server.administration.advice import Advice
 
 QUIET = (3, 10, 0, 0)
@@ -13,7 +13,9 @@ def topics(steps, licensed=None, offline=0):
     """Each step of ten minutes has the seats in use, in service, waited for, and the denials."""
     advice = Advice(600)
     advice.add("cad", FeatureHistory(*map(list, zip(*steps, strict=True))), licensed, offline)
-    return [topic_of(line) for line in advice.lines()]
+    for found in advice.lines():
+        assert parse(text(found)).params == found.params
+    return [found.code for found in advice.lines()]
 
 
 @pytest.mark.parametrize(
@@ -21,10 +23,10 @@ def topics(steps, licensed=None, offline=0):
     [
         ([(10, 10, 0, 0)] * 144, []),
         ([(10, 10, 1, 0)] * 11 + [QUIET] * 9, []),
-        ([(10, 10, 1, 0), QUIET, (10, 10, 0, 1)] * 6, ["full for long"]),
+        ([(10, 10, 1, 0), QUIET, (10, 10, 0, 1)] * 6, ["often_full"]),
         ([(3, 10, 0, 2)] * 144, []),
         ([(0, 0, 0, 1)] * 144, []),
-        ([QUIET] * 6 + [(3, 10, 0, 4)] * 6, ["denials rise"]),
+        ([QUIET] * 6 + [(3, 10, 0, 4)] * 6, ["denials_rising"]),
         ([QUIET] * 6 + [(3, 10, 0, 3)] * 6, []),
         ([(3, 10, 0, 9)] + [QUIET] * 99 + [(3, 10, 0, 4)] * 6, []),
         ([(3, 10, 0, 50)] * 6, []),
@@ -36,10 +38,10 @@ def test_only_a_lasting_lack_or_a_sharp_rise_is_told(steps, expected):
 
 def test_an_overdraft_is_told_when_it_is_used():
     assert topics([(10, 12, 0, 0)], licensed=10) == []
-    assert topics([(11, 12, 0, 0), QUIET], licensed=10) == ["overdraft in use"]
+    assert topics([(11, 12, 0, 0), QUIET], licensed=10) == ["overdraft_used"]
 
 
 def test_offline_seats_are_told_when_they_are_many_and_others_lack_them():
     assert topics([(10, 10, 0, 0)], offline=9) == []
     assert topics([(10, 10, 0, 1)], offline=4) == []
-    assert topics([(10, 10, 0, 1)], offline=5) == ["offline while others lack seats"]
+    assert topics([(10, 10, 0, 1)], offline=5) == ["offline_shortage"]

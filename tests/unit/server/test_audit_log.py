@@ -115,7 +115,7 @@ def test_a_file_that_was_altered_at_its_end_is_reported(tmp_path):
         forged = [*lines[:-1], lines[-1].replace("admin", "nobody")]
         path.write_text("".join(f"{line}\n" for line in forged))
         log = AuditLog(path)
-        assert ["damaged near its end" in line for line in log.trouble] == [True]
+        assert [found.code for found in log.trouble] == ["audit_damaged"]
         await follow(log, tail(3))
         assert numbers_of(path) == [1, 2, 3]  # the true record follows the forged one
 
@@ -133,7 +133,7 @@ def test_another_pools_file_is_reported(tmp_path, next_record):
         await follow(AuditLog(tmp_path / NAME), tail(3, who="admin of another pool"))
         log = AuditLog(tmp_path / NAME)
         await follow(log, tail(4 if next_record else 3))
-        assert ["is not the pool's" in line for line in log.trouble] == [True]
+        assert [found.code for found in log.trouble] == ["audit_altered"]
 
     run(program)
 
@@ -154,7 +154,7 @@ def test_a_full_disk_is_reported_and_what_is_missing_comes_later(tmp_path, monke
         monkeypatch.setattr(os, "write", refuse)
         await follow(log, tail(2))
         await follow(log, tail(3))
-        assert ["No space left" in line for line in log.trouble] == [True]
+        assert ["No space left" in found.text for found in log.trouble] == [True]
         full = False
         await follow(log, tail(3))
         assert log.trouble == []
@@ -165,4 +165,4 @@ def test_a_full_disk_is_reported_and_what_is_missing_comes_later(tmp_path, monke
 
 def test_a_file_that_cannot_be_read_is_reported(tmp_path):
     (tmp_path / NAME).mkdir()
-    assert ["cannot be read" in line for line in AuditLog(tmp_path / NAME).trouble] == [True]
+    assert [found.code for found in AuditLog(tmp_path / NAME).trouble] == ["audit_unreadable"]
