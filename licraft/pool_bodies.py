@@ -105,7 +105,10 @@ class AskNote(Struct, frozen=True):
 
 
 class AuditLine(Struct, frozen=True):
-    """One change by an administrator, as `core.audit` records it; `time` is the pool's clock."""
+    """One change by an administrator, as `core.audit` records it.
+
+    `time` is the median of the servers' wall clocks.
+    """
 
     number: int
     index: int

@@ -268,7 +268,8 @@ class PoolView(Struct):
     contacts: dict[str, str] = {}
     public: bool = False
     public_names: bool = False
-    concerns: list[Concern] = []  # the lines of `trouble` and `advice`, each with its topic
+    concerns: list[Concern] = []  # the lines of `trouble` and `advice`, as structured alerts
+    former_ttl: float = 0.0  # a longer `ttl` that clients may still rely on; 0 if there is none
 
 
 class OpenBorrow(Struct):
@@ -461,7 +462,8 @@ class PolicyInstalled(Struct):
 class SavedPool(Struct, forbid_unknown_fields=True):
     """`GET /v1/saved`: the settings of features, and the seats that the pool keeps.
 
-    `time` is that of the pool's clock. Only a licraft reads `state`; it has no secrets.
+    `time` is when it was saved. Only licraft reads `state`. It has no access tokens or keys, but it
+    has the secret `client.id` and the machine hashes of offline and booked seats.
     """
 
     pool: str

@@ -90,7 +90,7 @@ CODES: dict[str, AlertType] = {
     "pool_clock_ahead": AlertType("clocks", "warning", "licraft license set-clock", local=True),
     "pool_clock_behind": AlertType("clocks", "warning", local=True),
     "channel_failing": AlertType("notices", "warning", "licraft notify"),
-    "recipient_refused": AlertType("notices", "warning"),
+    "recipient_refused": AlertType("notices", "warning", "licraft notify"),
     "notifications_failing": AlertType("notices", "warning", "licraft notify", local=True),
     # Licenses, seats and the policy
     "no_license": AlertType("licenses", "critical", _INSTALL),

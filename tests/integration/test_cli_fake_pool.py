@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from datetime import date
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from click.testing import CliRunner, Result
@@ -110,6 +111,7 @@ POOL: Body = {
     "public": False,
     "public_names": False,
     "concerns": [],
+    "former_ttl": 0.0,
 }
 LICENSE: Body = {"sequence": 7, "text": "pool: acme\n", "codes": []}
 HOLDER: Body = {
@@ -188,7 +190,9 @@ def test_status_shows_the_pool_and_its_trouble(pool):
 
 def test_status_as_json_has_the_pool_s_fields_and_the_features(pool):
     shown = json.loads(licraft("status", "--json").stdout)
-    assert shown == {**POOL, "features": [FEATURE], "trouble": ["server beta is down"]}
+    assert [found["code"] for found in shown["concerns"]] == ["server_down"]
+    added = {"features": [FEATURE], "trouble": ["server beta is down"], "concerns": ANY}
+    assert shown == POOL | added
 
 
 def test_status_asks_the_first_server_that_answers(pool):

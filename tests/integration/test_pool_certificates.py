@@ -32,7 +32,7 @@ def test_a_certificate_that_expires_soon_is_trouble(make_pool, days_left, shown)
     wait_for(lambda: not pool.get("alpha", "/v1/pool")["trouble"] or shown, 20, "gamma is back")
     day = (datetime.now(UTC) + timedelta(days=days_left)).date().isoformat()
     for by in ("alpha", "gamma"):
-        line = f"server gamma: its peer certificate expires on {day}: give it a new one"
+        line = f"server gamma: its peer certificate expires on {day}: run `licraft renew`"
         assert (line in pool.get(by, "/v1/pool")["trouble"]) is shown
 
 
@@ -64,8 +64,8 @@ def test_an_authority_that_expires_soon_is_trouble(make_pool):
     certify(pool, "alpha", 1000)
     pool.start("alpha")
     pool.wait_ready()
-    (line,) = pool.get("alpha", "/v1/pool")["trouble"][1:]
-    assert line.startswith("server alpha: the authority in `peer_tls.ca` expires on")
+    (found,) = pool.get("alpha", "/v1/pool")["concerns"][1:]
+    assert (found["code"], found["fix"]) == ("ca_expiry", "licraft renew")
 
 
 @pytest.mark.gate

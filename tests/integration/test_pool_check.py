@@ -1,7 +1,5 @@
 """A real pool and its trouble: each is told once, and once when it is over."""
 
-from pathlib import Path
-
 from support.processes import wait_for
 
 pytest_plugins = ["support.pool_fixtures"]
@@ -18,7 +16,9 @@ def test_each_trouble_is_told_once_and_when_it_is_over(make_pool, tmp_path):
 
     wait_for(lambda: check() == (0, ""), 20, "a pool without trouble")
     pool.licraft("server", "drain", "gamma")
-    assert "! server gamma is being drained" in check()[1]
+    assert check() == (0, ""), "planned work is no alert"
+    status, told = check("--all")
+    assert (status, told.partition(":")[0]) == (0, "* server gamma is being drained")
     pool.stop("gamma")
     status, told = wait_for(lambda: (found := check())[1] and found, 20, "gamma is missed")
     assert status == 1
@@ -26,14 +26,13 @@ def test_each_trouble_is_told_once_and_when_it_is_over(make_pool, tmp_path):
     wait_for(lambda: check() == (1, ""), 30, "it is known")
     reason = "! server gamma is down: its machine answers, and no server listens there"
     wait_for(lambda: reason in check("--all")[1], 30, "the reason is known")
-    assert "is being drained" in Path(seen).read_text()
     pool.start("gamma")
     assert "over: server gamma is down" in wait_for(lambda: check()[1], 30, "gamma is back")
     pool.licraft("server", "undrain", "gamma")
     wait_for(lambda: check() == (0, ""), 30, "all is well again")
-    pool.licraft("server", "drain", "beta")
-    assert "! server beta is being drained" in check()[1]
-    pool.stop(*pool.names)
+    pool.stop("beta")
+    wait_for(lambda: "! server beta " in check()[1], 20, "beta is missed")
+    pool.stop("alpha", "gamma")
     status, told = check()
     assert (status, told.count("\n")) == (3, 1)
     assert "no license server could answer" in told
@@ -50,7 +49,7 @@ def test_the_pool_tells_people_by_a_command(make_pool):
             file.write("notify: {after: 0s, command: tell}\n")
     done = pool.licraft("notify", "--config", "alpha.yaml")
     assert (done.returncode, done.stdout) == (0, "command: sent\n")
-    assert "this is a test" in told.read_text()
+    assert "test notification" in told.read_text()
     pool.stop(*pool.names)
     pool.start()
     pool.wait_ready()

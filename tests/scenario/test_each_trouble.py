@@ -7,6 +7,7 @@ import json
 import re
 from dataclasses import replace
 from datetime import date
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ from licraft.machine.notifying import Mail, Program, Webhook
 from licraft.server.events import usage_files
 from licraft.server.log.requester import REQUESTER, Requester
 from licraft.testing import InProcessPool
-from licraft.wire import CheckoutRequest, ServerRequest
+from licraft.wire import CheckoutRequest
 
 pytest_plugins = ["support.recipients"]
 
@@ -25,9 +26,9 @@ DAY_S = 86_400
 ODD = "epsilon"
 ASKED = "the server that is asked"
 CAUSES = {}
-NOT_TOLD = "people are not told of trouble"
-UNTOLD = "does not answer here"
-"""Only `licraft check` on that machine knows of it."""
+NOT_TOLD = "notifications by ... are failing"
+ELSEWHERE = ("does not answer here", "is unreachable from", "old ca.crt", "refuses some recipients")
+"""Alerts that other files test."""
 
 
 def causes(message, topic, about="", **settings):
@@ -53,18 +54,6 @@ async def down(pool, _):
 async def power_cut(pool, _):
     pool.crash(ODD)
     pool.start(ODD, reboot=True)
-
-
-@causes("is being drained", "servers", ODD)
-async def drained(pool, _):
-    await pool.server(ODD).drain(ODD, on=True)
-
-
-@causes(
-    "joining the pool: it counts once the leader has sent it the log", "servers", "zeta", raft=True
-)
-async def joining(pool, _):
-    await pool.server(ODD).add_server(ServerRequest("zeta", "http://zeta:1", "zeta:2"))
 
 
 @causes("no license is installed", "licenses", licensed=False)
@@ -132,7 +121,7 @@ async def without_key(pool, _):
     pass
 
 
-@causes("... expires on ...: give it a new one", "certificates", ODD)
+@causes("the certificate in", "certificates", ODD)
 async def old_certificate(pool, _):
     pool.server(ODD).note_certificate("api.tls", pool.clocks[ODD].wall() + 9 * DAY_S)
 
@@ -167,14 +156,9 @@ async def refused(pool, patch):
     patch.setattr(engine, "status", lambda: status)
 
 
-async def removed(pool, _):
-    await pool.server("alpha").remove_server(ODD)
-
-
 CUT_OFF = {
     "hears no majority of the pool": no_majority,
     "is refused by the others": refused,
-    "was removed from the pool and can be stopped": removed,
 }
 """No leader can tell these."""
 
@@ -189,13 +173,21 @@ def people(box, hook, tmp_path):
     mail = Mail(("ann@example.com",), "licraft@example.com", "127.0.0.1", box.port, "none")
 
     def got(message):
-        mails = [mail.get_content().splitlines()[0] for _, mail in box.mails]
+        mails = [line for _, mail in box.mails for line in takewhile(bool, lines_of(mail))]
         posts = [json.loads(body) for _, body in hook.got]
-        posted = [("over: " * (p["type"] == "trouble.over")) + p["data"]["text"] for p in posts]
+        posted = [
+            "over: " * (post["type"] == "trouble.over") + line
+            for post in posts
+            for line in post["data"]["text"].splitlines()
+        ]
         every = mails, posted, told.read_text().splitlines()
         return [[line for line in lines if is_about(message, line)] for lines in every]
 
     return (mail, Webhook(hook.url), Program(program)), got
+
+
+def lines_of(mail):
+    return mail.get_content().splitlines()
 
 
 def is_about(message, line):
@@ -203,11 +195,11 @@ def is_about(message, line):
 
 
 def test_each_trouble_of_the_page_has_a_cause_here():
-    section = PAGE.read_text().split("marks with ``!``\n")[1].split("\nAdvice, marked")[0]
+    section = PAGE.read_text().split("marks with ``!``\n")[1].split("\nPlanned work and")[0]
     entries = [line for line in section.splitlines() if line.startswith("``")]
     assert len(entries) > len(CUT_OFF)
     for entry in entries:
-        assert any(f"``{message}``" in entry for message in (*CAUSES, *CUT_OFF, NOT_TOLD, UNTOLD))
+        assert any(message in entry for message in (*CAUSES, *CUT_OFF, NOT_TOLD, *ELSEWHERE))
 
 
 @pytest.mark.parametrize("message", CAUSES)

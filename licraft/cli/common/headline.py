@@ -91,7 +91,7 @@ def headline(pool: PoolView, features: Sequence[FeatureView]) -> str:
         f"{len(servers) - len(down)} of {len(servers)} servers, {in_use} of {seats(there)} in use"
     )
     if is_electing(pool):
-        return f"Electing a leader, seats are still granted: {figures}"
+        return f"Electing a leader, still granting seats: {figures}"
     if pool.leader is None:
         return "No server leads the pool: no seats can move, and soon none are granted"
     if any(concern.code == "restore_pending" for concern in pool.concerns):

@@ -61,16 +61,11 @@ class Trouble:
         self.told = ToldTrouble(here, self.own)
         self._servers = ServerAlerts(here, lease, self.told)
         self.own_state = self._servers.own_predicate
-        self.cut_off_alert = self._servers.cut_off
-        self.notices = Notices(here, events, self.lines, self.advice, self._cut_off_text)
+        self.notices = Notices(here, events, self.lines, self.advice, self._servers.cut_off)
         self._certificates: dict[str, float] = {}
         self._files: Sequence[Concern | str] = []
         self._tokens: list[str] = []
         self._sources: list[Callable[[], Iterable[Concern]]] = []
-
-    def _cut_off_text(self) -> str:
-        found = self.cut_off_alert()
-        return found.text if found else ""
 
     def add_source(self, source: Callable[[], Iterable[Concern]]) -> None:
         """Add a function that returns current alerts of this server; its peers learn of them."""
@@ -99,6 +94,7 @@ class Trouble:
             *self._of_licenses(),
             *self._of_tokens(),
             *self._of_files(),
+            *self.notices.channel_alerts(),
             *self._of_own_certificates(),
             *self._of_peer_certificates(),
             *(concern for _, told in self.told.heard() for concern in told.alerts or ()),
@@ -135,6 +131,10 @@ class Trouble:
 
     def _of_licenses(self) -> Iterator[Concern]:
         state = self._here.state
+        if state.awaits_restore:  # Without its license, every restored seat looks like an excess.
+            text = "a backup is being restored: if that was interrupted, run the restore again"
+            yield alert("restore_pending", text)
+            return
         yield from license_alerts.of_licenses(state)
         yield from self._keeper.expiry.trouble()
         yield from license_alerts.of_proofs(self._prover)
@@ -221,7 +221,6 @@ class Trouble:
             *self._keeper.trouble,
             *self._audit_log.trouble,
             *self._usage_log.trouble,
-            *(["people are not told of trouble: the log says why"] if self.notices.faults else []),
             *self._files,
         ):
             if isinstance(found, str):
@@ -257,7 +256,7 @@ class Trouble:
             text = f"the certificate authority in `{_CA}` {expiry}: run `licraft renew`"
             yield alert("ca_expiry", text, server, reported_by=server, **params)
         else:
-            text = f"server {server}: {_CERTIFICATES[setting]} {expiry}: give it a new one"
+            text = f"server {server}: {_CERTIFICATES[setting]} {expiry}: run `licraft renew`"
             yield alert("certificate_expiry", text, server, certificate=setting, **params)
 
 

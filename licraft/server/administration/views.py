@@ -13,11 +13,9 @@ from msgspec.structs import replace
 
 from licraft import __version__
 from licraft.clock import iso
-from licraft.core.codec import encode_state
 from licraft.core.license import CodeStatus, code_statuses
 from licraft.core.outcomes import Code
 from licraft.core.priority import priority_list
-from licraft.core.saved import saved_part
 from licraft.core.state import ServerState
 from licraft.core.table import FeatureSeats, PendingBorrow
 from licraft.licensing.codes import code_view
@@ -51,7 +49,6 @@ from licraft.wire import (
     Problem,
     Readiness,
     RefusedView,
-    SavedPool,
     ServerView,
     VersionView,
 )
@@ -141,6 +138,7 @@ class Views:
             clock=iso(state.time_s) if state.clock_s else "",
             advice=[line.text for line in advice],
             ttl=state.ttl_s,
+            former_ttl=state.former_ttl_s if state.former_ttl_s > state.ttl_s else 0.0,
             shown_as=state.shown_as,
             contact=state.contacts.get("", ""),
             contacts={feature: text for feature, text in state.contacts.items() if feature},
@@ -361,13 +359,6 @@ class Views:
     def policy(self) -> PolicyDocument:
         """The installed policy; number 0 if there is none."""
         return PolicyDocument(self._here.state.policy.number, self._here.state.policy.text)
-
-    async def saved(self) -> SavedPool:
-        """The state from which a new pool goes on if this one is lost."""
-        state = self._here.state
-        time, part = iso(state.time_s), saved_part(state)
-        text = await asyncio.to_thread(encode_state, part)
-        return SavedPool(state.pool, time, text.decode())
 
     def audit(self, after: int) -> AuditView:
         """The changes by administrators after the record of this number; the last ones are kept."""

@@ -79,7 +79,7 @@ FIGURES = "3 of 3 servers, 107 of 200 seats in use"
         (
             pool(leader=None),
             seats("cad", 100),
-            f"Electing a leader, seats are still granted: {FIGURES}",
+            f"Electing a leader, still granting seats: {FIGURES}",
         ),
         (
             without_quorum(),
