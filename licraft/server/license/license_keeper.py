@@ -32,7 +32,9 @@ from licraft.licensing.codes import read_code
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_file import parse_license_file, read_license_file
 from licraft.licensing.paste import PREFIX, split_codes
+from licraft.monitoring.alerts import alert, group_params
 from licraft.monitoring.license_preview import LicensePreview
+from licraft.pool_bodies import Concern
 from licraft.replication.engine import MAX_COMMAND_BYTES
 from licraft.server.license.expiry import Expiry, some
 from licraft.server.license.license_copy import previous_of, read_license, replace_text
@@ -92,7 +94,7 @@ class LicenseKeeper:
         self._proposed: asyncio.Future[Outcome] | None = None
         self._behind = False
         self._distrusted: frozenset[str] = frozenset()
-        self._notes: dict[str, str] = {}
+        self._notes: dict[str, Concern] = {}
         self.refused: Refused | None = None
         self.terms: dict[str, Terms] = {}
         """The licensed version and options by feature; of several versions, the oldest."""
@@ -104,8 +106,8 @@ class LicenseKeeper:
         return self._replicated.state
 
     @property
-    def trouble(self) -> list[str]:
-        """The faults of this server's license files and keys, in lines for administrators."""
+    def trouble(self) -> list[Concern]:
+        """Alerts about this server's license files and keys."""
         return list(self._notes.values())
 
     @property
@@ -300,7 +302,7 @@ class LicenseKeeper:
             if text.missing:
                 log.info("%s: no license file there yet", source)
             else:
-                self._note(str(source), f"license file {source} was not installed: {text.detail}")
+                self._note_rejected(source, text.detail)
             return True
         # In the audit the file stands for the person who put it there.
         REQUESTER.set(Requester(f"license file {source}", self._server))
@@ -321,7 +323,7 @@ class LicenseKeeper:
                 )
         except LicenseError as fault:
             if fault.code != Code.STALE_SEQUENCE:  # Then another file was quicker.
-                self._note(str(source), f"license file {source} was not installed: {fault}")
+                self._note_rejected(source, str(fault))
         except ProposalError as fault:
             log.warning("%s: not installed yet: %s", source, fault)
             self._due = True
@@ -399,7 +401,9 @@ class LicenseKeeper:
                     self._notes.pop("copy", None)
                 except OSError as fault:
                     why = fault.strerror or str(fault)
-                    self._note("copy", f"{self._copy}: the license copy cannot be written: {why}")
+                    text = f"{self._copy}: the license copy cannot be written: {why}"
+                    found = alert("license_copy_unwritable", text, path=str(self._copy), detail=why)
+                    self._note("copy", found)
                     self._behind = True
                 await self._verify(installed)
                 if self._behind and "copy" in self._notes:
@@ -414,16 +418,21 @@ class LicenseKeeper:
         self._behind = self._behind or keys is not self._keys
         self._notes.pop("keys", None)
         if self._distrusted:
-            self._note(
-                "keys",
-                f"{some(sorted(self._distrusted))}: {self._server}'s vendor_keys do not verify the "
-                "license codes, so it grants none; give it the vendor's public key and SIGHUP",
+            me, features = self._server, sorted(self._distrusted)
+            text = (
+                f"{some(features)}: {me}'s vendor_keys do not verify the license codes, so it"
+                " grants none; give it the vendor's public key and SIGHUP"
             )
+            self._note("keys", alert("vendor_key_missing", text, me, **group_params(features)))
 
-    def _note(self, about: str, text: str) -> None:
-        if self._notes.get(about) != text:
-            log.error("%s", text)
-        self._notes[about] = text
+    def _note_rejected(self, source: Path, why: str) -> None:
+        text = f"license file {source} was not installed: {why}"
+        self._note(str(source), alert("license_file_rejected", text, path=str(source), detail=why))
+
+    def _note(self, source: str, found: Concern) -> None:
+        if self._notes.get(source) != found:
+            log.error("%s", found.text)
+        self._notes[source] = found
 
 
 def _followed(task: asyncio.Task[None]) -> None:
