@@ -23,9 +23,10 @@ from licraft.cli.common.output import (
 )
 from licraft.cli.common.types import Day
 from licraft.errors import UnknownFeature
-from licraft.people import bare, one_machine, one_user
+from licraft.people import one_machine, one_user
 
 if TYPE_CHECKING:
+    from licraft.cli.common.report_groups import Groups
     from licraft.reports.calendar import Period
     from licraft.reports.log_lines import Holder, Line
     from licraft.reports.results import FeatureUsage, Month, Share, UsageReport
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
 
 _ONE_NAME = {"user": one_user, "host": one_machine}
 _BATCH = 20_000
-_MAX_GROUPS_BYTES = 4 * 1024 * 1024
 
 COLUMNS: Columns[FeatureUsage] = {
     "FEATURE": lambda use: use.feature,
@@ -86,7 +86,7 @@ def report() -> None:
 @click.option(
     "--groups",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    help="For --by group: a file with a line `user: group` for each user.",
+    help="For --by group: a file with lines `user: group` or `group: ann, bob`.",
 )
 @click.option(
     "--dir",
@@ -122,11 +122,14 @@ def usage(
     licraft report usage --by user --csv > users.csv
     licraft report usage --dir backup/alpha/usage --dir backup/beta/usage
     """
+    from licraft.cli.common.report_groups import Groups
+
     if pool.as_json + as_csv + as_html > 1:
         raise click.UsageError("--json, --csv and --html: give one of them")
     if (by == "group") != (groups is not None):
         raise click.UsageError("--by group and --groups FILE: give both")
-    names = _names_of(by, groups)
+    members = Groups(groups) if groups else None
+    names = _names_of(by, members)
     found = _report(pool, folders, first, last, feature or "", by or "", names)
     if names and found.shares and not any(share.name for share in found.shares):
         found.notes.append(
@@ -134,6 +137,8 @@ def usage(
             if groups
             else f"no sums by {by}: programs sent no names, or servers have `usage_names: false`"
         )
+    if members:
+        found.notes.extend(members.notes())
     if pool.as_json:
         print_json(found)
     elif as_csv:
@@ -207,7 +212,7 @@ def _follow(usage: Usage, lines: Iterator[Line], period: Period) -> None:
             progress.update(task, completed=(time - period.begin) / (period.end - period.begin))
 
 
-def _names_of(by: str | None, groups: Path | None) -> Callable[[Holder], str] | None:
+def _names_of(by: str | None, groups: Groups | None) -> Callable[[Holder], str] | None:
     """A function that names the user, host or group under which a holder's use is summed up."""
     if by == "user":
         return lambda who: who.user
@@ -215,33 +220,7 @@ def _names_of(by: str | None, groups: Path | None) -> Callable[[Holder], str] | 
         return lambda who: who.host
     if groups is None:
         return None
-    group_of = _read_groups(groups)
-    return lambda who: group_of.get(who.user.lower()) or group_of.get(bare(who.user), "")
-
-
-def _read_groups(path: Path) -> dict[str, str]:
-    """The group of each user, whose name has no capital letters here; raises TextError.
-
-    A line is `user: group`, or `group: ann, bob` as in a policy.
-    """
-    from licraft.errors import TextError
-    from licraft.texts import read_text
-    from licraft.yaml_text import YamlFault, read_document
-
-    try:
-        found = read_document(read_text(path, _MAX_GROUPS_BYTES)).value
-    except YamlFault as fault:
-        raise TextError(str(fault), str(path)) from None
-    if not isinstance(found, dict) or any(isinstance(v, dict) for v in found.values()):
-        raise TextError("expected a line `user: group` for each user", str(path))
-    group_of: dict[str, str] = {}
-    for name, value in found.items():
-        members = value if isinstance(value, list) else str(value).split(",")
-        if len(members) == 1 and not isinstance(value, list):
-            group_of[str(name).lower()] = str(value)
-        else:
-            group_of |= {str(member).strip().lower(): str(name) for member in members}
-    return group_of
+    return lambda who: groups.group_of(who.user)
 
 
 def _show(found: UsageReport) -> None:

@@ -49,13 +49,50 @@ def test_the_formats_agree(report):
 
 @pytest.mark.parametrize(
     "line",
-    ["ann: design", "ANN: design", "design: bob, Ann", "design: [ann, bob]", "design: [ann]"],
+    [
+        *("ann: design", "ANN: design", "design: bob, Ann", "design: [ann, bob]", "design: [ann]"),
+        "lab: bob, carl\ndesign: ann",
+        "design: ann\nlab: [bob]",
+        "lab: bob, carl\nann: design\ndave: design",
+        "design: bob, carl\nann: design",
+        "design: user ann, bob,\nlab:",
+    ],
 )
 def test_groups_come_from_a_file(report, tmp_path, line):
     groups = tmp_path / "groups.yaml"
     groups.write_text(line)
     found = json.loads(report(*DAYS, "--json", "--by", "group", "--groups", str(groups)).stdout)
     assert ([share["name"] for share in found["shares"]], found["notes"]) == (["design"], [])
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("bob: lab\ndesign: ann", "line 2 mentions the user ann but puts them in no group"),
+        ("ann: Forschung, Entwicklung", "line 1 mentions the user ann"),
+        ("design: ann bob", "line 1 mentions the user ann"),
+        ("design: carl, bob; ann", "line 1 mentions the user ann"),
+        ("ann:", "line 1 mentions the user ann"),
+        ("lab: ann, bob\ndesign: [ann]", "line 2: ann is also in lab (line 1), and is counted in"),
+        ("lab: ann, bob\ndesign: ann", "ann is also in design (line 2), and is counted in lab"),
+        ("lab: bob, carl\nAnn: ann", "line 2: both Ann and ann are users"),
+        ("lab: ann, host ws31", "line 1: `host ws31` is ignored"),
+        ("bob: lab\nann: no", "line 2: put quotes around a name"),
+        ("groups:\n  lab: ann, bob", "line 1: expected `user: group` or `group: ann, bob`"),
+    ],
+)
+def test_a_doubtful_line_of_the_groups_file_is_named(report, tmp_path, text, warning):
+    groups = tmp_path / "groups.yaml"
+    groups.write_text(text)
+    done = report(*DAYS, "--by", "group", "--groups", str(groups))
+    assert warning in done.stderr
+    assert "None" not in done.stdout
+
+
+def test_a_group_keeps_a_name_that_looks_like_a_number(report, tmp_path):
+    groups = tmp_path / "groups.yaml"
+    groups.write_text("ann: 4.10")
+    assert "cad,4.10," in report(*DAYS, "--csv", "--by", "group", "--groups", str(groups)).stdout
 
 
 def test_a_file_that_names_nobody_of_the_log_is_told(report, tmp_path):

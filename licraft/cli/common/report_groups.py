@@ -1,0 +1,130 @@
+"""The groups file of a usage report: which group each user belongs to.
+
+A line is `user: group`, or `group: ann, bob` as in a policy. Next to lines of the second form,
+`lab: carl` can mean either, so it applies to whichever of the two names is a user in the log.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from licraft.errors import TextError
+from licraft.people import bare
+from licraft.texts import read_text
+from licraft.yaml_text import Document, YamlFault, read_document
+
+_MAX_BYTES = 4 * 1024 * 1024
+_MAX_NOTES = 10
+_FORMS = "`user: group` or `group: ann, bob`"
+_SELECTOR = re.compile(r"(?:host|address|project|app|display|group|without) |=|.*[*?]")
+"""Members that a policy understands, and that are not the name of one user."""
+
+
+class _Line(NamedTuple):
+    number: int
+    key: str
+    values: list[str]
+    is_list: bool
+
+
+class _Membership(NamedTuple):
+    group: str
+    line: int
+
+
+class Groups:
+    """Assigns users to groups, and afterward reports the lines that were probably misread."""
+
+    def __init__(self, path: Path) -> None:
+        """Read the file; raises TextError."""
+        self._path = path
+        try:
+            self._lines = list(_read_lines(read_document(read_text(path, _MAX_BYTES))))
+        except YamlFault as fault:
+            raise TextError(str(fault), str(path)) from None
+        self._members: dict[str, _Membership] = {}
+        self._conflicts: dict[str, str] = {}
+        """The warning for each name that is in two groups."""
+        self._assigned: dict[str, str] = {}
+        """The group of each user of the log so far; empty for those without one."""
+        listed = {line.key.lower() for line in self._lines if line.is_list}
+        pairs = [line for line in self._lines if line.values and not line.is_list]
+        self._ambiguous = [p for p in pairs if listed and p.values[0].lower() not in listed]
+        for line in self._ambiguous:  # These come first, so that unambiguous lines override them.
+            self._add(line.values[0], line.key, line.number)
+        for line in self._lines:
+            for value in line.values:
+                user, group = (value, line.key) if line.is_list else (line.key, value)
+                self._add(user, group, line.number)
+
+    def _add(self, member: str, group: str, line: int) -> None:
+        user = member.removeprefix("user ").lower()
+        before = self._members.get(user)
+        if before is not None and before.group != group:
+            self._conflicts[user] = (
+                f"line {line}: {user} is also in {before.group} (line {before.line}), and is"
+                f" counted in {group} only"
+            )
+        self._members[user] = _Membership(group, line)
+
+    def group_of(self, user: str) -> str:
+        """The group of a user of the log; empty if there is none."""
+        if user not in self._assigned:
+            found = self._members.get(user.lower()) or self._members.get(bare(user))
+            self._assigned[user] = found.group if found else ""
+        return self._assigned[user]
+
+    def notes(self) -> list[str]:
+        """Warnings about the file, given the users that `group_of` has been called for."""
+        found = list(self._warnings())
+        if len(found) > _MAX_NOTES:
+            found[_MAX_NOTES:] = [f"{len(found) - _MAX_NOTES:,} more warnings"]
+        return [f"{self._path}: {note}" for note in found]
+
+    def _warnings(self) -> Iterator[str]:
+        users = {name for user in self._assigned for name in (user.lower(), bare(user))}
+        yield from (warning for user, warning in self._conflicts.items() if user in users)
+        for line in self._ambiguous:
+            if {line.key.lower(), line.values[0].lower()} <= users:
+                yield (
+                    f"line {line.number}: both {line.key} and {line.values[0]} are users: write"
+                    " `group: [user]` to say which is the group"
+                )
+        ungrouped = {bare(user) for user, group in self._assigned.items() if not group} - {""}
+        for line in self._lines:
+            for name in filter(_SELECTOR.match, line.values if line.is_list else ()):
+                yield f"line {line.number}: `{name}` is ignored: list users by their names"
+            texts = [line.key, *line.values]
+            words = [*texts, *re.split(r"[\s;]+", " ".join(texts))]
+            if user := next((word for word in words if word.lower() in ungrouped), ""):
+                yield (
+                    f"line {line.number} mentions the user {user} but puts them in no group:"
+                    " write `group: [user, user]`"
+                )
+
+
+def _read_lines(document: Document) -> Iterator[_Line]:
+    """The entries of the file; raises YamlFault."""
+    if not isinstance(document.value, dict):
+        raise YamlFault(f"expected lines of the form {_FORMS}", None)
+    for key, value in document.value.items():
+        if isinstance(value, list):
+            values = [_name(document, item, key, at) for at, item in enumerate(value)]
+        else:
+            values = [] if value is None else _name(document, value, key).split(",")
+        names = [name.strip() for name in values if name.strip()]
+        is_list = isinstance(value, list) or len(values) > 1
+        name = str(key) if type(key) in (int, float) else _name(document, key, key)
+        yield _Line(document.line(key), name, names, is_list)
+
+
+def _name(document: Document, value: object, *path: object) -> str:
+    """A name as it was typed, also if YAML reads it as a number."""
+    if isinstance(value, dict | list):
+        raise YamlFault(f"expected {_FORMS}", document.line(*path))
+    if value is None or isinstance(value, bool):
+        raise YamlFault("put quotes around a name such as no, on or null", document.line(*path))
+    return value if isinstance(value, str) else document.numbers.get(path, str(value))
