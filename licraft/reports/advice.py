@@ -58,8 +58,10 @@ def purchase(
     more = growth(months)
     if not more or busiest.enough + more <= licensed:
         return lacking, said if lacking else ""
+    needed = busiest.enough + more
     trend = (
-        f"demand grows by {_seats(more)} a year: at that rate {busiest.enough + more:,} next year"
+        f"demand grows by {_seats(more)} a year: at that rate you need {needed:,} next year,"
+        f" so buy {needed - licensed:,}{' in total' if lacking else ''} by then"
     )
     return lacking, f"{said}; {trend}" if lacking else f"{have}, enough so far; {trend}"
 

@@ -163,7 +163,13 @@ def test_a_purchase_is_advised_only_where_enough_is_known(licensed, whole, month
 @pytest.mark.parametrize(
     ("licensed", "seats", "said"),
     [
-        (20, range(18, 26), ": buy 5; demand grows by 12 seats a year: at that rate 37 next year"),
+        (
+            20,
+            range(18, 26),
+            ": buy 5; demand grows by 12 seats a year: at that rate you need 37 next",
+        ),
+        (20, range(18, 26), "next year, so buy 17 in total by then"),
+        (30, range(18, 26), "next year, so buy 7 by then"),
         (30, range(18, 26), "you have 30 seats, enough so far; demand grows by 12 seats a year"),
         (37, range(18, 26), ""),
         (30, range(21, 26), ""),
@@ -171,7 +177,17 @@ def test_a_purchase_is_advised_only_where_enough_is_known(licensed, whole, month
         (30, range(25, 17, -1), ""),
         (26, [18, 25, 17, 24, 18, 25, 19, 24], ""),
     ],
-    ids=["short", "short soon", "enough", "few months", "level", "falling", "unsteady"],
+    ids=[
+        "short",
+        "total",
+        "later",
+        "short soon",
+        "enough",
+        "few months",
+        "level",
+        "falling",
+        "unsteady",
+    ],
 )
 def test_steady_growth_is_carried_on_to_next_year(licensed, seats, said):
     months = [Wanted("in a month", 400, count) for count in seats]
