@@ -34,18 +34,30 @@ _SPARE_S = 60.0
 """The time of a job begins when this command has ended."""
 _LATER = ("no_seats", "limit_reached")
 """The denials that do not last."""
-_LICENSE = re.compile(r"([^@:]+)(?:@([^@:]+))?(?::(\d+))?")
+_LICENSE = re.compile(r"([^@:=|]+)(?:@([^@:=|]+))?(?:[:=]\+?(\d+))?")
+_NO_LICENSE = re.compile(r"[^,;|(]*\([^)]*\)[^,;|]*")
+"""A hierarchical resource such as `power(node[1,2]):3`, or the `(null)` that squeue prints."""
 _LIMIT = re.compile(r"(?:(\d+)-)?(?:(\d+):)?(\d+):(\d+)")
 
 
 def asked_for(text: str, label: str) -> dict[str, int]:
-    """Count the seats by feature in `cad@licraft:2,cad;sim`, only those of the server `label`."""
+    """Count the seats by feature in `cad@licraft:2,cad;sim=3`, only those of the server `label`.
+
+    A part that cannot be parsed is logged and skipped.
+    """
     found: Counter[str] = Counter()
-    for part in re.split("[,;]", text):
-        license = _LICENSE.fullmatch(part.strip())
-        if license is not None and license[2] in (None, label):
+    for part in filter(None, map(str.strip, re.split("[,;]", _NO_LICENSE.sub("", text)))):
+        license = _LICENSE.fullmatch(part)
+        if license is None:
+            say(f"cannot parse the Slurm license {part[:80]!r}: no seats are booked for it")
+        elif (license[2] or label).lower() == label.lower():
             found[license[1].lower()] += int(license[3] or 1)
     return {name: count for name, count in found.items() if count}
+
+
+def has_alternatives(licenses: str) -> bool:
+    """Whether a job asks for one license or another, as in `cad:2|sim` (Slurm 25.05 and later)."""
+    return "|" in licenses
 
 
 def seconds(limit: str) -> float:
@@ -73,7 +85,24 @@ class _Job:
         self.ends = os.environ.get("SLURM_SCRIPT_CONTEXT", "").startswith("epilog")
 
     def licenses(self) -> str:
-        """The licenses for which it asks, in all its parts."""
+        """The licenses of all its parts; of alternatives, the one that Slurm has chosen."""
+        requested = self._requested()
+        if self.ends or not has_alternatives(requested):
+            return requested.replace("|", ",")
+        # The number of an array's last task is also that of the whole array.
+        array, task = (os.environ.get(f"SLURM_ARRAY_{name}_ID") for name in ("JOB", "TASK"))
+        number = f"{array}_{task}" if array and task else self.number
+        try:
+            chosen = self._lines("--Format=LicensesAlloc:|", number)
+            allocated = ",".join(line.removesuffix("|") for line in chosen)
+            if not _NO_LICENSE.sub("", allocated).strip(","):
+                raise Doubt("squeue shows none as allocated")
+        except Doubt as doubt:
+            say(f"job {self.number} begins without a booking for one of {requested}: {doubt}")
+            return ""
+        return allocated
+
+    def _requested(self) -> str:
         own = os.environ.get("SLURM_JOB_LICENSES", "")
         if not self.has_parts or self.ends:
             return own
@@ -102,8 +131,8 @@ class _Job:
             return True
         return not any(re.fullmatch(r"0\|\d\||\d\|0\|", each) for each in flags)
 
-    def _lines(self, what: str) -> list[str]:
-        found = run(["squeue", "--noheader", f"--jobs={self.number}", what]).split()
+    def _lines(self, what: str, number: str = "") -> list[str]:
+        found = run(["squeue", "--noheader", f"--jobs={number or self.number}", what]).split()
         if not found:
             raise Doubt("squeue does not show it")
         return found
@@ -152,7 +181,7 @@ def slurm_job(pool: PoolOptions, label: str, cluster: str | None, wait: float) -
     if number is None:
         raise click.UsageError("SLURM_JOB_ID is not set: Slurm calls this before and after a job")
     job, name = _Job(number), f"{cluster}.{number}" if cluster else number
-    asked = {} if job.is_later_part else asked_for(job.licenses(), label.lower())
+    asked = {} if job.is_later_part else asked_for(job.licenses(), label)
     if job.is_later_part or not (asked or (job.has_parts and job.ends)):
         return OK
     try:

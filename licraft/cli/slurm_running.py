@@ -14,7 +14,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 from licraft.cli.slurm_commands import Doubt, run
-from licraft.cli.slurm_jobs import MOST_S, asked_for, seconds
+from licraft.cli.slurm_jobs import MOST_S, asked_for, has_alternatives, seconds
 
 if TYPE_CHECKING:
     from licraft.bookings import BookingView
@@ -101,6 +101,11 @@ def orders(booking: BookingView, job: Job, wanted: dict[str, int], now_s: float)
         )
 
 
+def _list_jobs(licenses_field: str) -> dict[str, Job]:
+    fields = ",".join(f"{name}:|" for name in (*_FIELDS[:-1], licenses_field))
+    return read_jobs(run(["squeue", "--noheader", "--states=all", f"--Format={fields}"]))
+
+
 def out_of_step(client: Client, label: str, features: Mapping[str, str]) -> Iterator[Order]:
     """The changes that the bookings of all of Slurm's jobs need.
 
@@ -111,8 +116,9 @@ def out_of_step(client: Client, label: str, features: Mapping[str, str]) -> Iter
     if not bookings:
         return
     # They are read before the jobs: so none is taken for a job's that had not begun yet.
-    fields = ",".join(f"{name}:|" for name in _FIELDS)
-    jobs = read_jobs(run(["squeue", "--noheader", "--states=all", f"--Format={fields}"]))
+    jobs = _list_jobs("Licenses")
+    if any(has_alternatives(jobs[each.id].licenses) for each in bookings if each.id in jobs):
+        jobs = _list_jobs("LicensesAlloc")  # Only a Slurm that has alternatives knows this field.
     for booking in bookings:
         if (job := jobs.get(booking.id)) is not None:
             asked = asked_for(job.licenses, label)

@@ -33,11 +33,19 @@ BEFORE, AFTER = "prolog_slurmctld", "epilog_slurmctld"
         ("cad:2,sim@licraft:3", {"cad": 2, "sim": 3}),
         ("cad@flexlm:2,sim:0", {}),
         ("cad:2;sim:1", {"cad": 2, "sim": 1}),
-        ("cad:2|sim:1", {}),
+        ("cad=2,sim@LiCraft=3", {"cad": 2, "sim": 3}),
+        ("power(node[1,2]):3;cad:+2,", {"cad": 2}),
+        ("(null)", {}),
     ],
 )
-def test_the_seats_of_a_job_are_those_of_this_pool(text, found):
+def test_the_seats_of_a_job_are_those_of_this_pool(text, found, capsys):
     assert asked_for(text, "licraft") == found
+    assert capsys.readouterr().err == ""
+
+
+def test_a_license_that_cannot_be_parsed_is_logged(capsys):
+    assert asked_for("cad*2:x,sim", "licraft") == {"sim": 1}
+    assert "cannot parse the Slurm license 'cad*2:x'" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -61,6 +69,9 @@ for option; do
         --format=%l) cat limits ;;
         --format=%W) cat licenses ;;
         --Format=Requeue*) cat requeue ;;
+        --jobs=*) job=${option#*=} ;;
+        --Format=LicensesAlloc*) cat "allocated_$job" ;;
+        --Format=Cluster*LicensesAlloc*) cat allocated_jobs ;;
         --Format=Cluster*) cat jobs ;;
     esac
 done
@@ -132,6 +143,23 @@ def test_the_seats_of_a_job_are_booked_until_it_is_over(calm, slurm):
     assert "job fluid.4712 has to wait: cad: 101 asked for" in slurm.said()
     assert slurm(AFTER, "cad:2,sim@licraft:1") == 0
     assert slurm(AFTER, "cad:2,sim@licraft:1") == 0
+    assert booked(calm) == {}
+
+
+def test_of_alternatives_the_license_that_slurm_chose_is_booked(calm, slurm):
+    either = "cad@licraft:2|sim@licraft:1"
+    task = {"SLURM_ARRAY_JOB_ID": "4711", "SLURM_ARRAY_TASK_ID": "3"}
+    slurm.tell(allocated_4711_3="sim@licraft:1|")
+    assert slurm(BEFORE, either, **task) == 0
+    assert booked(calm) == {"fluid.4711": ({"sim": 1}, "ann")}
+    running = "fluid|N/A|4711|RUNNING|2:00:00|{}|"
+    slurm.tell(jobs=running.format(either), allocated_jobs=running.format("cad@licraft:2"))
+    assert slurm.follow("--apply").returncode == 0
+    assert booked(calm) == {"fluid.4711": ({"cad": 2}, "ann")}
+    assert slurm(AFTER, either, **task) == 0
+    slurm.tell(allocated_4712="(null)|")
+    assert slurm(BEFORE, either, job="4712") == 0
+    assert f"job 4712 begins without a booking for one of {either}" in slurm.said()
     assert booked(calm) == {}
 
 
