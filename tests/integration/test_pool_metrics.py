@@ -125,11 +125,21 @@ def test_prometheus_understands_what_the_board_asks(tmp_path):
     board = json.loads((CONFIG / "grafana" / "licraft.json").read_text())
     asked = [target["expr"] for panel in board["panels"] for target in panel.get("targets", ())]
     rules = [
-        {"record": f"panel{number}", "expr": expression.replace("$__rate_interval", "1m")}
+        {"record": f"panel{number}", "expr": re.sub(r"\$__(rate_)?interval", "1m", expression)}
         for number, expression in enumerate(asked)
     ]
     (tmp_path / "board.yml").write_text(json.dumps({"groups": [{"name": "b", "rules": rules}]}))
     assert f"{len(asked)} rules found" in promtool("check", "rules", "board.yml", within=tmp_path)
+
+
+def test_bars_of_the_dashboard_count_each_event_once():
+    """`$__rate_interval` is longer than a step, so its bars overlap."""
+    board = json.loads((CONFIG / "grafana" / "licraft.json").read_text())
+    targets = [target for panel in board["panels"] for target in panel.get("targets", ())]
+    bars = [each for each in targets if "increase(" in each["expr"] and not each.get("instant")]
+    assert {("[$__interval]" in each["expr"], each.get("interval")) for each in bars} == {
+        (True, "1m")
+    }
 
 
 @pytest.mark.gate
