@@ -4432,6 +4432,7 @@ static int complete(struct client *client) {
     int good = 1;
     if (!given[SERVERS] && !given[ACCESS_TOKEN])
         add_variable(&found[ACCESS_TOKEN], "LICRAFT_TOKEN");
+    if (!given[SERVERS] && !given[CA_FILE]) add_variable(&found[CA_FILE], "LICRAFT_CA");
     if (!given[SERVERS]) add_variable(&found[SERVERS], "LICRAFT_SERVERS");
     if (!given[USER]) add_user(&found[USER]);
     if (!given[HOST]) add_host(&found[HOST]);

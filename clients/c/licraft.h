@@ -99,7 +99,8 @@ LICRAFT_API licraft_client *licraft_new(void);
        token        the access token; without this and `servers`: LICRAFT_TOKEN
        vendor_key   the text of vendor.pub: servers have to prove their license. Up to 5 keys, in
                     one text or in several calls
-       ca_file      certificate authorities (PEM) for https; else the system's
+       ca_file      certificate authorities (PEM) for https; without this and `servers`: the file
+                    in LICRAFT_CA; else the system's
        grace        for how many seconds to ask for a new seat when the time of one has run out
        app, user, host, project, display   for administrators and policies
 
@@ -165,7 +166,8 @@ typedef struct licraft_error {
 typedef struct licraft_settings {
     const char *servers;    /* URLs separated by commas; NULL: the variable LICRAFT_SERVERS */
     const char *token;      /* the access token; if both are NULL: LICRAFT_TOKEN */
-    const char *ca_file;    /* certificate authorities (PEM) for https; NULL: the system's */
+    const char *ca_file;    /* certificate authorities (PEM) for https; NULL: the system's, or
+                               the file in LICRAFT_CA if `servers` is NULL too */
     const char *vendor_key; /* the text of vendor.pub, or of up to 5: servers have to prove their
                                license by one of these keys */
     const char *app;        /* the program's name, for administrators */

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -64,6 +65,9 @@ def _pool(context: click.Context, parameter: click.Parameter, name: str) -> str:
 )
 @click.option("--pool", default="pool", show_default=True, callback=_pool, help="The pool's name.")
 @click.option("--systemd", is_flag=True, help="Write a systemd unit for each server, too.")
+@click.option(
+    "--https", is_flag=True, help="Serve the API over https, with certificates from the pool's CA."
+)
 def init(
     directory: Path,
     count: int | None,
@@ -71,6 +75,7 @@ def init(
     port: int,
     pool: str,
     systemd: bool,
+    https: bool,
 ) -> None:
     """Write the files of a new pool.
 
@@ -88,7 +93,8 @@ def init(
         raise click.UsageError(
             f"{len(servers)} servers are given; a pool has at most {MAX_SERVERS}"
         )
-    plan = PoolPlan(pool, servers or local_servers(count or 3, port), units=systemd)
+    servers = servers or local_servers(count or 3, port)
+    plan = PoolPlan(pool, tuple(replace(each, https=https) for each in servers), units=systemd)
     files = write_pool(directory, plan, datetime.now(UTC))
     click.echo(
         f"wrote the pool `{pool}` into {directory}: {len(plan.servers)}"
@@ -100,11 +106,14 @@ def init(
         f" {directory / 'admin.token'}.\nKeep {directory / 'ca.key'} to yourself: it makes"
         " certificates for servers of this pool."
     )
+    if https:
+        click.echo(f"All clients also need {directory / 'ca.crt'}: set LICRAFT_CA to its path.")
 
 
 def _steps(directory: Path, plan: PoolPlan) -> Iterator[Step]:
     """The way from the pool's files to a program that holds a seat."""
     licraft = program()
+    ca = [f"export LICRAFT_CA={path(directory.absolute(), 'ca.crt')}"]
     yield (
         f"Copy the vendor's public key to {directory / 'vendor.pub'}. Without a vendor, make one:",
         [f"{licraft} vendor keygen vendor", f"cp vendor/vendor.pub {path(directory, '')}"],
@@ -116,12 +125,13 @@ def _steps(directory: Path, plan: PoolPlan) -> Iterator[Step]:
         [
             f"export LICRAFT_SERVERS={','.join(server.api_url for server in plan.servers)}",
             f'export LICRAFT_TOKEN="$(cat {path(directory, "admin.token")})"',
+            *(ca if plan.servers[0].https else []),
         ],
     )
     yield (
         "Install the vendor's license file. Without a vendor, make one for 10 seats of `cad`:",
         [
-            f"{licraft} pool request > request.txt",
+            f"{licraft} license request > request.txt",
             f"{licraft} vendor code --key vendor/vendor.key --feature cad --count 10"
             " --pool-key request.txt > cad.code",
             f"{licraft} vendor file --sequence 1 cad.code > cad.lic",

@@ -30,7 +30,7 @@ def in_words(error: BaseException, trusted: ssl.SSLContext | None = None, name: 
             if cause.verify_code in _UNKNOWN_AUTHORITY:
                 return (
                     "the server's certificate is signed by an authority that is not known here:"
-                    " give its file (--ca), unless this is the port for other servers"
+                    " give its file (--ca or LICRAFT_CA), unless this is the port for other servers"
                 )
             return f"the server's certificate does not fit: {cause.verify_message}"
         if isinstance(cause, ssl.SSLError) and cause.reason in _NOT_TLS:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from licraft.client.proof import VendorKey
 from licraft.client.sync_client import Client, Seat
 
+_VARIABLES = ("LICRAFT_SERVERS", "LICRAFT_TOKEN", "LICRAFT_CA", "LICRAFT_PROJECT")
 _clients: dict[tuple[object, ...], Client] = {}
 
 
@@ -29,7 +30,7 @@ def seat(
     All parts of the program that ask for the same use one seat, and the last of them gives it back.
     So does a notebook's cell that is run again.
     """
-    site = map(os.environ.get, ("LICRAFT_SERVERS", "LICRAFT_TOKEN", "LICRAFT_PROJECT"))
+    site = map(os.environ.get, _VARIABLES)
     asked = (*site, str(vendor_key))
     client = _clients.get(asked) or _clients.setdefault(asked, Client(vendor_key=vendor_key))
     return client.checkout(feature, count, wait, version, on_lost=on_lost, grace=grace, shared=True)

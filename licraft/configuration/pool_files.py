@@ -306,6 +306,8 @@ def _files(plan: PoolPlan, now: datetime) -> Iterator[PoolFile]:
     yield PoolFile("ca.key", authority.key, 0o600)
     for server in plan.servers:
         yield from _identity(authority, server, now)
+        if server.https:
+            yield from _https(authority, server.name, server.host, now)
     if plan.tokens:
         for role in ("admin", "client"):
             yield PoolFile(f"{role}.token", secrets.token_urlsafe(TOKEN_BYTES) + "\n", 0o600)

@@ -38,7 +38,9 @@ def folder_options(command: Callable[..., Any]) -> Callable[..., Any]:
     command = click.option(
         "--ca",
         type=click.Path(path_type=Path, exists=True, dir_okay=False),
-        help="Further certificate authorities (PEM) that https servers are checked with.",
+        envvar="LICRAFT_CA",
+        show_envvar=True,
+        help="Additional CA certificates (PEM) to verify https servers with.",
     )(command)
     return click.option(
         "--dir",

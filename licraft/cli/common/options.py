@@ -42,7 +42,9 @@ _OPTIONS = (
     click.option(
         "--ca",
         type=click.Path(path_type=Path, exists=True, dir_okay=False),
-        help="The certificate authorities (PEM) that https servers are checked with.",
+        envvar="LICRAFT_CA",
+        show_envvar=True,
+        help="The CA certificates (PEM) to verify https servers with. Default: the system's.",
     ),
     as_json_option,
 )

@@ -5,6 +5,7 @@ A build runs hundreds of short commands. `licraft.cli.exec` reads the same words
 
 from __future__ import annotations
 
+import os
 import sys
 
 from licraft.cli.common.chosen_pool import PoolOptions, token_of, urls_of
@@ -22,7 +23,8 @@ _NUMBERS = {"-n": "count", "--count": "count", "--wait": "wait", "--grace": "gra
 def run_usual(words: Sequence[str]) -> None:
     """Run `licraft exec` with these words and exit, or return if it is to be run as ever."""
     job = read(words)
-    if job is None:
+    # With a CA file the servers use https, which needs the whole client anyway.
+    if job is None or os.environ.get("LICRAFT_CA"):
         return
     show_any_letter()
     try:

@@ -41,6 +41,17 @@ def all_settings(directory: Path) -> dict[str, Settings]:
     return {path.stem: load_settings(path, {}) for path in directory.glob("*.yaml")}
 
 
+def test_https_gives_each_server_a_certificate_and_an_https_url(tmp_path):
+    result = run(tmp_path / "pool", "--https", "--server=a=a.example:1:2", "--server=b=[::1]:3:4")
+    assert f"export LICRAFT_CA={tmp_path}/pool/ca.crt" in result.output
+    for name, settings in all_settings(tmp_path / "pool").items():
+        assert [each.api for each in settings.servers] == ["https://a.example:1", "https://[::1]:3"]
+        assert settings.api.tls.cert == tmp_path / f"pool/{name}-https.crt"
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(
+            settings.api.tls.cert, settings.api.tls.key
+        )
+
+
 def test_three_servers_by_default_whose_configurations_agree(tmp_path):
     pool = tmp_path / "new" / "pool"
     result = run(pool)

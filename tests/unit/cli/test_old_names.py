@@ -92,7 +92,8 @@ def recommended(text):
     text = re.sub(r' ?"\n\s*f?" ?|\\\n', " ", text)
     names = [name.replace(" ", r"\s+") for name in (*OLD_COMMANDS, *OLD_GROUPS)]
     flags = [rf"{command}\b[^`|\n]*\s{flag}" for command, flag in OLD_FLAGS]
-    return re.findall(rf"(?:licraft|program\(\)\}})\s+({'|'.join(names + flags)})(?![\w-])", text)
+    program = r"(?:licraft|program\(\))(?:\}|\.exe)?"
+    return re.findall(rf"{program}\s+({'|'.join(names + flags)})(?![\w-])", text)
 
 
 @pytest.mark.parametrize(
@@ -100,6 +101,8 @@ def recommended(text):
     [
         ("by ``licraft\n   checkin ID``", ["checkin"]),
         ('"see `licraft pool"\n    f" request`"', ["pool request"]),
+        ('f"{licraft} pool request > request.txt"', ["pool request"]),
+        ('f"{program()} servers"', ["servers"]),
         ("licraft license verify a --key b", ["license verify a --key"]),
         ("licraft license verify a --pool-key b; licraft booking slurm-job", []),
     ],
@@ -111,6 +114,9 @@ def test_an_old_name_in_a_text_is_found(text, found):
 def test_no_message_or_page_recommends_an_old_name():
     files = [ROOT / "README.rst", *(ROOT / "docs").glob("*.rst"), *(ROOT / "config").rglob("*")]
     files += [file for kind in ("py", "js") for file in (ROOT / "licraft").rglob(f"*.{kind}")]
+    files += [
+        file for kind in ("h", "md", "rst") for file in (ROOT / "clients").glob(f"*/*.{kind}")
+    ]
     found = {str(file): recommended(file.read_text("utf-8")) for file in files if file.is_file()}
     assert {file: names for file, names in found.items() if names} == {}
 

@@ -27,8 +27,8 @@ def handshake(reason: str) -> ssl.SSLError:
     [
         (certificate(10), "has expired: renew it"),
         (certificate(9), "is not valid yet: compare the clocks"),
-        (certificate(18), "not known here: give its file (--ca)"),
-        (certificate(20), "not known here: give its file (--ca)"),
+        (certificate(18), "not known here: give its file (--ca or LICRAFT_CA)"),
+        (certificate(20), "not known here: give its file (--ca or LICRAFT_CA)"),
         (certificate(62, "Hostname mismatch"), "does not fit: Hostname mismatch"),
         (handshake("WRONG_VERSION_NUMBER"), "speaks http there, and the URL says https"),
         (handshake("RECORD_LAYER_FAILURE"), "speaks http there, and the URL says https"),
