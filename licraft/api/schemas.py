@@ -42,6 +42,7 @@ FIELDS = {
     "public_names": "Whether they may see the names of users and machines, too",
     "muted": "The topics of trouble and advice on which no notices are sent",
     "mail_to": "The addresses that get notices by mail, beside those in the configuration",
+    "old_ca_expires": "The day on which the clients' old ca.crt expires; empty ends its alert",
     "concerns": "The lines of `trouble` and `advice` as structured alerts",
     "former_ttl": "A longer ttl from before the last change, on which clients may still rely; or 0",
     "topic": "One of the words that `muted` takes; later releases may add some",

@@ -73,6 +73,15 @@ class SetPool(Command):
 
 
 @dataclass(frozen=True, slots=True)
+class SetOldCa(Command):
+    """Record the day on which a CA certificate expires that clients may still use; "" clears it."""
+
+    SINCE: ClassVar[int] = 4
+
+    expires: str
+
+
+@dataclass(frozen=True, slots=True)
 class SignalServer(Command):
     """Note in the audit that a server is told `to` reload, restart or stop; change nothing."""
 

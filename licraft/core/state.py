@@ -177,6 +177,8 @@ class PoolState:
     """The topics of trouble and advice on which no notices are sent."""
     mail_to: tuple[str, ...] = field(default=(), metadata=since(3))
     """The addresses that get notices by mail, beside those in the leader's configuration."""
+    old_ca_expires: str = field(default="", metadata=since(4))
+    """The day on which a replaced `ca.crt` expires that clients may still use, as 2027-01-18."""
     restore_index: int = field(default=0, metadata=since(4))
     """The log index at which the latest restore began."""
     restore_parts: int = field(default=0, metadata=since(4))
