@@ -55,9 +55,9 @@ class AsyncClient(AsyncOfflineCalls):
 
     `urls` are servers of the pool, at most 16, in the order to try them until a server has sent
     the pool's own list, and `token` is the access token. Without `urls`, LICRAFT_SERVERS and
-    LICRAFT_TOKEN have both. `verify` is a file of certificate
-    authorities or an `ssl.SSLContext`; None stands for the system's authorities. Administrators
-    see `user`, `host` and `app`. A policy may ask for a `project`, or for LICRAFT_PROJECT.
+    LICRAFT_TOKEN have both. `verify` is a file of CA certificates or an `ssl.SSLContext`. It
+    defaults to the system's, or without `urls` to the file in LICRAFT_CA. Administrators see
+    `user`, `host` and `app`. A policy may ask for a `project`, or for LICRAFT_PROJECT.
 
     `vendor_key` is the path or the text of the vendor's public key. With it, the client takes
     seats only from servers that prove, at every checkout and heartbeat, that their pool has a
@@ -88,6 +88,8 @@ class AsyncClient(AsyncOfflineCalls):
         self.info = client_info(user, host, app, project)
         self._clock = clock = SteadyClock(clock)
         servers, token = given_pool(urls, token)
+        if urls is None and verify is None:
+            verify = os.environ.get("LICRAFT_CA") or None
         self._routes = Routes(servers)
         self._read_timeout_s = read_timeout_s
         self._close_timeout_s = close_timeout_s

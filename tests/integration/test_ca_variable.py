@@ -1,0 +1,49 @@
+"""LICRAFT_CA names the CA file for the servers of LICRAFT_SERVERS, in commands and clients."""
+
+import os
+import subprocess
+import sys
+from contextlib import closing
+
+import pytest
+from c_programs import Program
+from c_programs import commands_fixture as commands_fixture
+from test_client_life import authority as authority
+from test_client_life import tls_pool as tls_pool
+
+from licraft.client import Client, PoolUnavailable
+
+
+@pytest.fixture
+def site(tls_pool, authority, monkeypatch):
+    monkeypatch.setenv("LICRAFT_SERVERS", tls_pool.urls[0])
+    monkeypatch.setenv("LICRAFT_CA", str(authority))
+    return tls_pool
+
+
+def licraft(*words, **variables):
+    command = [sys.executable, "-m", "licraft", *map(str, words)]
+    return subprocess.run(
+        command, env=os.environ | variables, capture_output=True, text=True, check=False
+    )
+
+
+def test_commands_use_it_unless_they_are_given_the_option(site, authority):
+    assert licraft("exec", "cad", "--", "echo", "ran").stdout == "ran\n"
+    missing = licraft("exec", "cad", "--", "true", LICRAFT_CA="missing.crt")
+    assert (missing.returncode, "missing.crt" in missing.stderr) == (2, True)
+    given = licraft("exec", "cad", "--ca", authority, "--", "true", LICRAFT_CA="missing.crt")
+    assert given.returncode == 0
+
+
+def test_the_python_client_uses_it_unless_the_program_names_its_own_servers(site):
+    with Client() as client, client.checkout("cad") as seat:
+        assert seat.valid
+    with Client(site.urls) as client, pytest.raises(PoolUnavailable, match="not known here"):
+        client.checkout("cad")
+
+
+@pytest.mark.gate
+def test_the_c_client_uses_it(site, commands):
+    with closing(Program(commands, site.urls)) as program:
+        assert program.do("checkout 0 cad 1 0") == "checkout 0"
