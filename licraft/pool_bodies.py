@@ -31,6 +31,7 @@ Severity = Literal["info", "warning", "critical"]
 
 _Contact = Annotated[str, Meta(max_length=MAX_CONTACT)]
 _Feature = Annotated[str, Meta(min_length=1, max_length=128)]
+_Day = Annotated[str, Meta(pattern=r"^([0-9]{4}-[0-9]{2}-[0-9]{2})?$(?!\n)")]
 _Address = Annotated[str, Meta(max_length=254, pattern=MAIL_ADDRESS)]
 
 
@@ -40,6 +41,7 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     People see the pool as `shown_as`, or by its own name if that is empty. They are told to ask
     `contact`, or for some features those in `contacts`; an empty text removes one.
     No notices are sent on the `muted` topics, and those by mail go to `mail_to`, too.
+    `old_ca_expires` is the day on which a `ca.crt` expires that clients may still use.
     """
 
     ttl: Annotated[float, Meta(gt=0, le=MAX_TTL_S)] | None = None
@@ -50,6 +52,7 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     public_names: bool | None = None
     muted: Annotated[list[Topic], Meta(max_length=64)] | None = None
     mail_to: Annotated[list[_Address], Meta(max_length=20)] | None = None
+    old_ca_expires: _Day | None = None
 
 
 class Concern(Struct, frozen=True):

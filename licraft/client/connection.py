@@ -93,6 +93,11 @@ class Connection:
                 self.close()
 
     @property
+    def issuer(self) -> object:
+        """The name of the CA that signed the server's certificate; None without verified TLS."""
+        return (self._writer.get_extra_info("peercert") or {}).get("issuer")
+
+    @property
     def usable(self) -> bool:
         """Whether another request may be sent."""
         return self._http.our_state is h11.IDLE and not self._has_ended()

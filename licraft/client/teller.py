@@ -191,11 +191,11 @@ def apart() -> Context:
     return context
 
 
-class _Log:
-    """Logs to `licraft.client`, as a `logging.Logger` does, by the teller if there is one."""
+class Log:
+    """Logs as a `logging.Logger` does, by the teller if there is one."""
 
-    def __init__(self) -> None:
-        self._logger = logging.getLogger("licraft.client")
+    def __init__(self, name: str) -> None:
+        self._logger = logging.getLogger(name)
 
     def info(self, text: str, *about: object, context: Context | None = None) -> None:
         """Log an information, in the context of the checkout that it is about."""
@@ -216,4 +216,4 @@ class _Log:
             guarded(run, self._logger.log, level, text, *about)
 
 
-log = _Log()
+log = Log("licraft.client")

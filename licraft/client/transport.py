@@ -22,6 +22,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from licraft import __version__
+from licraft.client.ca_expiry import CaExpiry
 from licraft.client.clock import Clock
 from licraft.client.connecting import connect
 from licraft.client.connection import MAX_ANSWER_BYTES as MAX_ANSWER_BYTES
@@ -119,6 +120,7 @@ class Transport:
         self._given = verify is not None
         self._file = os.path.abspath(verify) if isinstance(verify, (str, os.PathLike)) else ""
         self._read_s = _changed_s(self._file)
+        self._ca_expiry = CaExpiry(self._file)
 
     def begin_anew(self) -> None:
         """Forget all connections: they belong to an event loop that is not used any more."""
@@ -217,6 +219,8 @@ class Transport:
                 detail = _said(error, "cannot connect", trusted, self._file)
                 return NoAnswer(url, sent_at, detail, may_have_arrived=False)
             self._wires.add(url, connection.wire)
+        if issuer := connection.issuer:
+            self._ca_expiry.check(self._tls, issuer)
         if gate is not None and not gate.enter(url):
             connection.close()
             detail = "another server was ready sooner"

@@ -85,7 +85,7 @@ CODES: dict[str, AlertType] = {
     ),
     "ca_expiry": AlertType("certificates", "warning", _RENEW, pool_wide=True),
     "client_ca_expiry": AlertType(
-        "certificates", "warning", "licraft pool set --dismiss-old-ca", ("day",)
+        "certificates", "warning", "licraft renew --dismiss-old-ca", ("day",)
     ),
     "pool_clock_ahead": AlertType("clocks", "warning", "licraft license set-clock", local=True),
     "pool_clock_behind": AlertType("clocks", "warning", local=True),

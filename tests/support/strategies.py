@@ -69,6 +69,7 @@ from licraft.core.site_commands import (
     RestorePool,
     ReturnBooked,
     ServeFirst,
+    SetOldCa,
     SetPool,
     SignalServer,
     TakeRight,
@@ -205,6 +206,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     AddAdministrator: st.builds(AddAdministrator, texts, texts, texts),
     RemoveAdministrator: st.builds(RemoveAdministrator, texts),
     Redistribute: st.just(Redistribute()),
+    SetOldCa: st.builds(SetOldCa, st.sampled_from(["", "2027-01-18"])),
     ForgetTtl: st.builds(ForgetTtl, integers),
     NoteTrouble: st.builds(
         NoteTrouble,

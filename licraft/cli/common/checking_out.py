@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
@@ -13,10 +14,21 @@ from licraft.errors import ClientError, Denied, NoSeatsAvailable
 from licraft.values import shown_duration
 
 if TYPE_CHECKING:
-    from licraft.client import Client, Seat
+    from licraft.client import ca_expiry
+from licraft.client import Client, Seat
 
 TELL_OFFLINE_S = 86_400.0
 """People are told when a seat that this machine has taken along ends within this time."""
+
+
+class _Stderr(logging.Handler):
+    """Shows a log record to the user, like the command's own messages."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        say(record.getMessage())
+
+
+_STDERR = _Stderr()
 
 
 def check_out(
@@ -30,6 +42,7 @@ def check_out(
     id: str | None = None,
 ) -> Seat:
     """Check out seats; tell the user about a wait for them, and when the license ends."""
+    logging.getLogger(ca_expiry.LOGGER).addHandler(_STDERR)
     on_waiting = say_place if wait_s and at_terminal() else None
     if on_waiting:
         say(f"waiting up to {shown_duration(wait_s)} for seats of {feature}")

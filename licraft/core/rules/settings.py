@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from datetime import date
+
 from licraft.core.events import Event
 from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.outcomes import DONE, NO_EFFECT, Code, Outcome, refused
 from licraft.core.rules.registry import applies
-from licraft.core.site_commands import ForgetTtl, SetPool
+from licraft.core.site_commands import ForgetTtl, SetOldCa, SetPool
 from licraft.core.state import PoolState
 
 _MAX_TTL_S = 366 * 86400.0
@@ -35,6 +37,20 @@ def set_pool(state: PoolState, command: SetPool, events: list[Event]) -> Outcome
         state.muted = tuple(dict.fromkeys(command.muted))
     if command.mail_to is not None:
         state.mail_to = tuple(dict.fromkeys(command.mail_to))
+    return DONE
+
+
+@applies(SetOldCa)
+def set_old_ca(state: PoolState, command: SetOldCa, events: list[Event]) -> Outcome:
+    """Record or clear the day on which the clients' old CA certificate expires."""
+    if not state.formed or command.expires == state.old_ca_expires:
+        return NO_EFFECT
+    if command.expires:
+        try:
+            date.fromisoformat(command.expires)
+        except ValueError:
+            return refused(Code.INVALID_REQUEST)
+    state.old_ca_expires = command.expires
     return DONE
 
 

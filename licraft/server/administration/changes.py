@@ -36,7 +36,14 @@ from licraft.core.outcomes import Code, Effect, Outcome
 from licraft.core.policy import PolicyFile
 from licraft.core.record import Checkout
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
-from licraft.core.site_commands import EndKept, InstallPolicy, RestorePool, ServeFirst, SetPool
+from licraft.core.site_commands import (
+    EndKept,
+    InstallPolicy,
+    RestorePool,
+    ServeFirst,
+    SetOldCa,
+    SetPool,
+)
 from licraft.core.table import FeatureSeats
 from licraft.errors import (
     LicenseError,
@@ -211,6 +218,14 @@ class Changes:
         for feature, text in named.items():
             if text.strip() and feature not in state.table.features:
                 return self._answers.unknown(feature, state)
+        if (day := request.old_ca_expires) is not None:
+            outcome = await self.commit(SetOldCa(day))
+            if isinstance(outcome, Problem):
+                return outcome
+            if outcome.effect is Effect.REFUSED:
+                return Problem(409, Code.INVALID_REQUEST, "no such day", field="old_ca_expires")
+            if request == PoolSettings(old_ca_expires=day):
+                return self._views.pool()
         named = named if request.contact is None else {"": request.contact, **named}
         contacts = tuple((feature, one_line(text)) for feature, text in named.items())
         public = request.public, request.public_names

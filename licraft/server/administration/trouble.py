@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from datetime import date
 
 from msgspec.structs import replace
 
@@ -27,7 +28,7 @@ from licraft.server.log.pool_time import PoolTime
 from licraft.server.log.server_lease import ServerLease
 from licraft.values import shown_duration
 
-_CERTIFICATE_NOTICE_S = 30 * 86_400.0
+_CERTIFICATE_NOTICE_DAYS = 30
 _CLOCK_NOTICE_S = 86_400.0
 _RESTORED_NOTICE_S = 7 * 86_400.0
 _CA = "peer_tls.ca"
@@ -97,6 +98,7 @@ class Trouble:
             *self.notices.channel_alerts(),
             *self._of_own_certificates(),
             *self._of_peer_certificates(),
+            *self._of_old_ca(),
             *(concern for _, told in self.told.heard() for concern in told.alerts or ()),
         ]
         return unique(_with_one_ca(found))
@@ -245,10 +247,26 @@ class Trouble:
             if name not in reporting:
                 yield from self._of_certificate(name, "peer_tls", ends_s)
 
+    def _of_old_ca(self) -> Iterator[Concern]:
+        """The expiry of a replaced `ca.crt`: an alert from 30 days before to 30 days after."""
+        day = self._here.state.old_ca_expires
+        if not day:
+            return
+        days = (date.fromisoformat(day) - self._here.state.pool_day).days
+        if days < -_CERTIFICATE_NOTICE_DAYS:
+            return
+        text = (
+            f"the old ca.crt {'expired' if days < 0 else 'expires'} on {day}, which locks out"
+            " clients that still use it: give them the new one, then run"
+            " `licraft renew --dismiss-old-ca`"
+        )
+        found = alert("client_ca_expiry", text, day=day, days=days, expired=int(days < 0))
+        yield found if days <= _CERTIFICATE_NOTICE_DAYS else replace(found, severity="info")
+
     def _of_certificate(self, server: str, setting: str, ends_s: float) -> Iterator[Concern]:
         """An alert if a certificate expires soon: without it a server is cut off."""
         left_s = ends_s - self._here.clock.wall()
-        if left_s > _CERTIFICATE_NOTICE_S:
+        if left_s > _CERTIFICATE_NOTICE_DAYS * 86_400:
             return
         params: dict[str, Value] = {"day": iso(ends_s)[:10], "expired": int(left_s <= 0)}
         expiry = "has expired" if left_s <= 0 else f"expires on {params['day']}"

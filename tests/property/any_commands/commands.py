@@ -336,6 +336,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     ),
     site.RemoveAdministrator: lambda s: site.RemoveAdministrator(s.one_of("erika", s.new)),
     site.Redistribute: lambda s: site.Redistribute(),
+    site.SetOldCa: lambda s: site.SetOldCa(s.one_of("", "2027-01-18", "2027-02-30", "soon")),
     site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
     site.NoteTrouble: lambda s: site.NoteTrouble(
         s.server.name,

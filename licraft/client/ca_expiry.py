@@ -1,0 +1,47 @@
+"""Warns before the CA certificate expires with which this client verifies its servers.
+
+`licraft renew` renews the pool's CA, but cannot update the copies of `ca.crt` that clients have.
+"""
+
+from __future__ import annotations
+
+import ssl
+import time
+from collections.abc import Callable
+
+from licraft.client.teller import Log
+
+LOGGER = "licraft.client.ca"
+_WARNING_S = 30 * 86_400
+_INTERVAL_S = 86_400
+
+_log = Log(LOGGER)
+
+
+class CaExpiry:
+    """Logs at most one warning a day."""
+
+    def __init__(self, file: str) -> None:
+        """`file` is the path of the CA certificates, or empty if they come from elsewhere."""
+        self._file = file
+        self._due_s = float("-inf")
+
+    def check(self, get_context: Callable[[], ssl.SSLContext], issuer: object) -> None:
+        """Warn if the trusted CA certificate of a server's `issuer` expires within 30 days."""
+        now_s = time.time()
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + _INTERVAL_S
+        trusted = get_context().get_ca_certs()
+        relevant = [ca for ca in trusted if ca["subject"] == issuer]
+        if not relevant and self._file:  # An intermediate CA has signed, so any may be its root.
+            relevant = trusted
+        # A renewed CA keeps its name, and one valid copy is enough.
+        ends_s = max((ssl.cert_time_to_seconds(str(ca["notAfter"])) for ca in relevant), default=0)
+        if now_s < ends_s <= now_s + _WARNING_S:
+            _log.warning(
+                "the certificate authority in %s expires on %s, and no license server can be"
+                " reached after that: ask your administrator for the pool's new ca.crt",
+                self._file or "the trust store",
+                time.strftime("%Y-%m-%d", time.gmtime(ends_s)),
+            )
