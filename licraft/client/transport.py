@@ -273,6 +273,8 @@ class _IdleConnections:
         if connection.usable:
             self._kept.append((url, asyncio.get_running_loop().time(), connection))
             self._close_old()
+        else:
+            connection.close()
 
     def close(self) -> None:
         """Close them all."""

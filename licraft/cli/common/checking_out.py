@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 from licraft.cli.common.holding import seats_of, tell_ask, tell_end
 from licraft.cli.common.messages import at_terminal, say
 from licraft.cli.common.place import say_place
+from licraft.client import ca_expiry
 from licraft.errors import ClientError, Denied, NoSeatsAvailable
 from licraft.values import shown_duration
 
 if TYPE_CHECKING:
-    from licraft.client import ca_expiry
 from licraft.client import Client, Seat
 
 TELL_OFFLINE_S = 86_400.0
