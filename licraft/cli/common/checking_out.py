@@ -5,17 +5,13 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
 from licraft.cli.common.holding import seats_of, tell_ask, tell_end
 from licraft.cli.common.messages import at_terminal, say
 from licraft.cli.common.place import say_place
-from licraft.client import ca_expiry
+from licraft.client import Client, Seat, ca_expiry
 from licraft.errors import ClientError, Denied, NoSeatsAvailable
 from licraft.values import shown_duration
-
-if TYPE_CHECKING:
-from licraft.client import Client, Seat
 
 TELL_OFFLINE_S = 86_400.0
 """People are told when a seat that this machine has taken along ends within this time."""
