@@ -160,6 +160,7 @@ class RenewLease(Command):
     in_use: dict[str, int]
     wall_s: int
     real_s: int = field(default=0, metadata=since(4))
+    slow_disk: bool = field(default=False, metadata=since(4))
 
 
 @dataclass(frozen=True, slots=True)

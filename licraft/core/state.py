@@ -12,6 +12,7 @@ from enum import StrEnum
 
 from licraft.core.administrators import Administrator
 from licraft.core.audit import AuditTail
+from licraft.core.damping import is_flapping
 from licraft.core.kept import Booking, Kept
 from licraft.core.license import NO_LICENSE, LicenseFile
 from licraft.core.notices import Notice
@@ -80,6 +81,10 @@ class ServerState:
     """The SHA-256 of a license file it has under the pool's number, with other content."""
     real_s: int = field(default=0, metadata=since(4))
     """Its wall clock as last reported, even if the pool clock distrusts it; 0 if unknown."""
+    slow_disk: bool = field(default=False, metadata=since(4))
+    """Whether its disk is slow, as it last reported."""
+    penalty: int = field(default=0, metadata=since(4))
+    """How much it has flapped recently: see `core.damping`."""
 
     @property
     def votes(self) -> bool:
@@ -95,6 +100,11 @@ class ServerState:
     def acts(self) -> bool:
         """Whether its commands count."""
         return self.status in (ServerStatus.UP, ServerStatus.DRAINING)
+
+    @property
+    def healthy(self) -> bool:
+        """Whether the pool can rely on it: it acts, its disk keeps up, and it does not flap."""
+        return self.acts and not self.slow_disk and not is_flapping(self.penalty)
 
     @property
     def may_grant(self) -> bool:

@@ -37,6 +37,8 @@ class ElectionGuards(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
     _min_timeout_s: float
     _max_timeout_s: float
     _leader_heard_at: float
+    _ticked_at: float
+    _aside_until = float("-inf")  # until then the other servers stand for election first
     _check_leader: LeaderCheck | None
     _round: int  # the number of the present pre-vote; answers to earlier ones do not count
     _pre_votes: set[Node]
@@ -51,6 +53,17 @@ class ElectionGuards(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
         """Index of the last log entry."""
         return self._journal[-1][1]
 
+    def step_down(self, for_s: float) -> None:
+        """Become a follower that for so long stands for election only after all the others.
+
+        It still stands in the end: it may be the only one whose log is long enough to win.
+        """
+        self._aside_until = self._clock() + for_s
+        if self._isLeader():
+            self._SyncObj__setState(FOLLOWER)
+            self._SyncObj__raftLeader = None
+            self._SyncObj__raftElectionDeadline = self._clock() + self._election_timeout_s()
+
     def _SyncObj__generateRaftTimeout(self) -> float:
         """Return the time until an election, in seconds."""
         return self._election_timeout_s()
@@ -60,7 +73,10 @@ class ElectionGuards(SyncObj):  # type: ignore[misc]  # PySyncObj has no types
         if self._size == 1 and self._is_voter:
             return 0.0
         slot = (self._max_timeout_s - self._min_timeout_s) / self._size
-        return self._min_timeout_s + slot * (self._rank + 0.6 * self._rng.random())
+        timeout_s = self._min_timeout_s + slot * (self._rank + 0.6 * self._rng.random())
+        if self._aside_until > self._ticked_at:
+            timeout_s += 2 * self._max_timeout_s
+        return timeout_s
 
     def _election_is_due(self) -> bool:
         """Return whether it is time for an election, and the pre-vote has to come first."""

@@ -10,6 +10,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from licraft.replication.sync_times import SyncTimes
+
 MAX_COMMAND_BYTES = 4 * 1024 * 1024
 MAX_PROPOSALS = 4096
 MAX_PROPOSED_BYTES = 32 * 1024 * 1024
@@ -109,6 +111,7 @@ class EngineStatus:
     turned_away: str = ""  # why another server refuses this one, while none is connected
     dismissed: str = ""  # why it can never take part with its data
     silent: Mapping[str, str] = field(default_factory=dict)  # why servers are not connected
+    syncs: SyncTimes | None = field(default=None, compare=False)  # None without a disk
 
 
 class Engine(Protocol):
@@ -144,6 +147,10 @@ class Engine(Protocol):
 
     async def transfer(self, server: str) -> None:
         """Hand leadership to another server; raises NotExecuted if this cannot be tried."""
+        ...
+
+    def step_down(self, for_s: float) -> None:
+        """Stop leading at once, and for so long let the other servers stand for election first."""
         ...
 
     async def close(self) -> None:

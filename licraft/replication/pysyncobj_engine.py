@@ -47,6 +47,7 @@ from licraft.replication.library import (
 from licraft.replication.messages import BATCH_BYTES, CHANGE, REGULAR
 from licraft.replication.peer_transport import PeerCredentials, PeerTransport
 from licraft.replication.snapshot import SnapshotStore, reconcile
+from licraft.replication.sync_times import SyncTimes
 from licraft.replication.turns import Turns
 
 __all__ = ["EngineConfig", "FatalHandler", "PeerCredentials", "PySyncObjEngine", "start_engine"]
@@ -153,6 +154,7 @@ class PySyncObjEngine(Engine):
         # One thread for the journal's syncs, and one for snapshots.
         self._disk = ThreadPoolExecutor(2, thread_name_prefix="disk")
         self._syncing: Future[None] | None = None
+        self._syncs = SyncTimes(time.monotonic)
         self._peers = PeerTransport(
             config.pool,
             config.server,
@@ -328,6 +330,7 @@ class PySyncObjEngine(Engine):
             dismissed=self._peers.dismissed,
             certificate_ends_s=self._peers.certificate_ends_s,
             silent=self._peers.silent,
+            syncs=self._syncs,
         )
 
     async def transfer(self, server: str) -> None:
@@ -352,6 +355,12 @@ class PySyncObjEngine(Engine):
                 raise NotExecuted(f"{server} has not caught up with the log; try again")
             await asyncio.sleep(TICK_S)
         raise NotExecuted(f"{self._config.server} is not the leader")
+
+    def step_down(self, for_s: float) -> None:
+        """Stop leading (see `Engine`)."""
+        if self._stopped is None:
+            self._node.step_down(for_s)
+            self._notice_changes()
 
     async def close(self) -> None:
         """Stop in an orderly way; the outcome of open proposals is unknown."""
@@ -423,8 +432,16 @@ class PySyncObjEngine(Engine):
 
     def _start_sync(self, work: Callable[[], None]) -> None:
         """Have the disk's thread do a sync of the journal."""
-        self._syncing = self._disk.submit(work)
+        self._syncing = self._disk.submit(self._timed, work)
         self._syncing.add_done_callback(self._synced_elsewhere)
+
+    def _timed(self, work: Callable[[], None]) -> None:
+        """Do a sync, in the disk's thread: there a busy event loop adds nothing to its time."""
+        self._syncs.begin()
+        try:
+            work()
+        finally:
+            self._syncs.end()
 
     def _synced_elsewhere(self, syncing: Future[None]) -> None:
         """Tell the event loop, from the disk's thread, that a sync is done."""

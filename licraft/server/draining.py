@@ -130,7 +130,10 @@ class Draining:
         state, status = self._grants.state, self._here.status()
         if status.leads:
             names = [n for n in state.priority if n in status.connected and state.servers[n].votes]
-            yield from sorted(names, key=lambda name: not state.servers[name].may_grant)
+            servers = state.servers
+            yield from sorted(
+                names, key=lambda n: (not servers[n].may_grant, not servers[n].healthy)
+            )
 
     def _return_unused(self) -> None:
         if self._lease.may_return():

@@ -178,7 +178,8 @@ class Leader:
         for name in self._here.state.priority:
             if name == self._here.name:
                 return
-            if not self._here.state.servers[name].may_grant or name not in status.connected:
+            server = self._here.state.servers[name]
+            if not (server.may_grant and server.healthy and name in status.connected):
                 self._steady.pop(name, None)
                 continue
             if now - self._steady.setdefault(name, now) >= HANDBACK_S:

@@ -413,7 +413,7 @@ class LicenseServer:
     def tick(self) -> None:
         """Have each part of the server do its due work."""
         status = self.engine.status()
-        self.lease.tick()
+        self.lease.tick(status)
         self._choose_heartbeat()
         self._choose_ruled()
         self._renewals.tick(status)

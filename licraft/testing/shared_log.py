@@ -263,6 +263,12 @@ class ScriptedEngine(StoppableEngine):
             raise NotExecuted(f"{self.server} cannot hand over to {server}")
         self.log.elect(server)
 
+    def step_down(self, for_s: float) -> None:
+        """Make another server the leader, if one could commit."""
+        able = [name for name in self.log.servers if name != self.server and self.log.commits(name)]
+        if able and self.log.leader == self.server:
+            self.log.elect(able[0])
+
     async def close(self) -> None:
         """Leave the log in an orderly way."""
         self._closed = True

@@ -21,6 +21,7 @@ from licraft.wire import ServerAnswer
 from simulation.administrator import told_by
 from simulation.chance import waiting_s
 from simulation.checkers.acknowledged import Told
+from simulation.half_alive import HalfAlive
 from simulation.machines import Machines
 from simulation.membership import Membership
 from simulation.moments import Moments
@@ -56,12 +57,14 @@ class Misfortunes:
     done: Counter[str] = field(default_factory=Counter)
     watches: list[_Watch] = field(default_factory=list)
     told: _Told = lambda who, what: None  # hears what was answered to each order
+    half_alive: HalfAlive = field(init=False)
     machines: Machines = field(init=False)
     membership: Membership = field(init=False)
     moments: Moments = field(init=False)
     upgrades: Upgrades = field(init=False)
 
     def __post_init__(self):
+        self.half_alive = HalfAlive(self)
         self.machines = Machines(self)
         self.membership = Membership(self)
         self.moments = Moments(self)
@@ -141,6 +144,7 @@ class Misfortunes:
             "bad network": self._bad_network,
             "unreachable": self._unreachable,
             "license": self._license,
+            **self.half_alive.faults(),
             **self.machines.faults(),
             **self.membership.faults(),
             **self.moments.faults(),

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from licraft.testing.clock import ManualClock
 from simulation.chance import waiting_s
+from simulation.liveness import Liveness
 
 _USERS = 4
 
@@ -43,6 +44,7 @@ class Habits:
     renames: bool = False
     tallies: Counter[str] = field(default_factory=Counter)
     tell: Callable[[str, str], None] = lambda who, what: None
+    liveness: Liveness | None = None
     forges: float = 0.0
     reuses: float = 0.0
     replays: float = 0.0

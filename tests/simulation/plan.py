@@ -16,6 +16,11 @@ _LOG = ("elect", "lag", "compact", "bad log", "bad network")
 FAULTS = (*_CUTS, *_CRASHES, *_MOVES, *_DRAINS, *_LOG, "license")
 MACHINES = ("full disk", "bad disk", "wall clock", "lone license", "offline", "suspend")
 """What only a pool on Raft can suffer: there the disks are part of the simulation."""
+HALF_ALIVE = (
+    *("slow disk", "slow disk", "hanging disk", "stalls", "one-way link", "slow link"),
+    *("no clients", "flapping link", "crash loop"),
+)
+"""Gray failures of a minority; these need Raft, too."""
 
 STORMS: tuple[tuple[str, ...], ...] = (
     FAULTS,

@@ -208,6 +208,8 @@ class Program(Person):
             await asyncio.sleep(sleep_s)
         way.awake.set()
         keeper._look_soon()
+        if self.habits.liveness:
+            self.habits.liveness.asleep(self.name)
 
     def _client(self) -> AsyncClient:
         urls = [f"http://{name}.invalid:7700" for name in self._network.pool.names]
@@ -245,6 +247,9 @@ class Program(Person):
             if seat.seat.lost:
                 self.habits.tallies["lost"] += 1
                 self.habits.tell(self.name, f"has lost {seat.id}: {seat.seat.lost_reason}")
+                if self.habits.liveness:
+                    ago_s = (seat.clock.now() - seat.tenure.sent_at) / seat.clock.rate
+                    self.habits.liveness.lost(self.name, seat.id, seat.seat.lost_reason, ago_s)
         self._seats = [seat for seat in self._seats if not seat.seat.lost]
 
     def _renewed(self):

@@ -34,6 +34,7 @@ from simulation.faults import Misfortunes
 from simulation.habits import Habits
 from simulation.holders import Holders, SafetyBroken
 from simulation.jobs import Job
+from simulation.liveness import Liveness
 from simulation.network import Network
 from simulation.plan import FAULTS, Plan, clock_rate, plan, storm
 from simulation.programs import Program
@@ -109,10 +110,11 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         if chosen.limit:
             text = LIMIT.format(chosen.limit)
             await pool.server(pool.leader).install_policy(PolicyRequest(text))
+        liveness = Liveness(pool, network, tallies) if chosen.raft and chosen.programs else None
         clients = [
             _kind(chosen, n)(
                 f"c{n}",
-                _habits(chosen, rng, tallies, trace, loop.look),
+                _habits(chosen, rng, tallies, trace, loop.look, liveness),
                 network,
                 holders,
                 rng,
@@ -128,6 +130,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         office = Administrator(pool, sorted(chosen.features), rng, trace, checker.told)
         orders = loop.create_task(office.work(chosen.orders_s or 1e9))
         notes = loop.create_task(run.upgrades.note())
+        sampling = [loop.create_task(liveness.watch())] if liveness else []
         try:
             await _watched(asyncio.sleep(chosen.duration_s), checker)
             trouble.cancel()
@@ -147,7 +150,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
             await _watched(asyncio.wait(lives), checker)
             await _watched(settling.settle(), checker)
         finally:
-            for task in (*lives, trouble, orders, notes):
+            for task in (*lives, trouble, orders, notes, *sampling):
                 task.cancel()
             run.membership.close()
             tallies.update(run.done)
@@ -214,6 +217,7 @@ def _habits(
     tallies: Counter[str],
     trace: Trace,
     look: Callable[[], float],
+    liveness: Liveness | None,
 ) -> Habits:
     return Habits(
         clock=ManualClock(rate=clock_rate(rng, chosen.drift), source=look),
@@ -233,6 +237,7 @@ def _habits(
         renames=rng.random() < 0.5,
         tallies=tallies,
         tell=trace.tell,
+        liveness=liveness,
         forges=chosen.forges,
         reuses=chosen.reuses,
         replays=chosen.replays,

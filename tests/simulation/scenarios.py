@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from simulation.plan import EMPTYING, FAULTS, FULL, MACHINES, MOVING, Plan, plan, storm
+from simulation.plan import EMPTYING, FAULTS, FULL, HALF_ALIVE, MACHINES, MOVING, Plan, plan, storm
 
 Changes = Mapping[str, Any]
 
@@ -193,6 +193,25 @@ def ruled(rng: random.Random) -> Changes:
     }
 
 
+def limping(rng: random.Random) -> Changes:
+    """A minority is half alive while no seat is free: no program may lose one."""
+    clients = rng.randint(10, 25)
+    return {
+        "servers": rng.choice((3, 3, 3, 5)),
+        "lease_s": 3.0,
+        "ttl_s": rng.choice((30.0, 60.0)),
+        "clients": clients,
+        "programs": clients,
+        "features": {"cad": clients},
+        "stays": (2.0, 10.0),
+        "pauses_s": (2.0, 20.0),
+        "faults": HALF_ALIVE,
+        "calm_s": 10.0,
+        "orders_s": 0.0,
+        "duration_s": PART_S,
+    }
+
+
 def scripted(rng: random.Random) -> Changes:
     """The log is scripted: commands also come when what they were based on is no longer so."""
     return {"raft": False, "duration_s": 45.0}
@@ -213,12 +232,12 @@ def usual(rng: random.Random) -> Changes:
     }
 
 
-_MADE = (usual, office, night, bursts, trickle, full, unruly, moving, emptying)
+_MADE = (usual, office, night, bursts, trickle, full, unruly, moving, emptying, limping)
 _MADE_TOO = (stormy, governed, replacing, upgrading, expiring, sleeping, batches, ruled, scripted)
 SCENARIOS: Mapping[str, Callable[[random.Random], Changes]] = {
     made.__name__: made for made in (*_MADE, *_MADE_TOO)
 }
-_OFTEN = ("usual", "usual", "night", "night", "night", "office", "trickle", "full")
+_OFTEN = ("usual", "usual", "night", "night", "night", "office", "trickle", "full", "limping")
 _SELDOM = ("bursts", "unruly", "moving", "emptying", "stormy")
 _TOO = ("governed", "replacing", "upgrading", "expiring")
 _CHANCES = (*_OFTEN, *_SELDOM, *_TOO)
@@ -240,7 +259,7 @@ def chosen(seed: int, scenario: str = "", **changes: Any) -> tuple[str, Plan]:
         "calm_s": rng.choice((10.0, 30.0, 60.0)),
         "duration_s": DAY_S,
         "raft": True,
-        "faults": (*FAULTS, *MACHINES),
+        "faults": (*FAULTS, *MACHINES, *HALF_ALIVE),
         "orders_s": rng.choice((0.0, 60.0)),
         "tick_s": rng.choice((0.1, 0.25, 0.25)),
     }

@@ -7,6 +7,7 @@ while it may grant them.
 
 from __future__ import annotations
 
+from licraft.core import damping
 from licraft.core.commands import Reclaim, RenewLease, ServerDown, ServerUp
 from licraft.core.events import AllocationsChanged, Event, ServerCameUp
 from licraft.core.outcomes import DONE, NO_EFFECT, STALE, Outcome
@@ -39,6 +40,9 @@ def come_up(state: PoolState, command: ServerUp, events: list[Event]) -> Outcome
     server.knows = command.knows
     before = state.version
     state.version = max(before, min(s.knows for s in state.servers.values()))
+    if state.version >= damping.SINCE:
+        server.penalty = damping.after_start(server.penalty)
+    server.slow_disk = False
     server.lease_serial = server.requests = server.down_index = 0
     server.results = ()
     server.in_use = {}
@@ -66,6 +70,8 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> O
     server.in_use = dict(command.in_use)
     server.wall_s = command.wall_s
     server.real_s = command.real_s
+    server.slow_disk = command.slow_disk
+    server.penalty = damping.after_renewal(server.penalty)
     events.append(command)
     pool_clock.advance(state, events)
     return DONE

@@ -92,6 +92,15 @@ class Proposer:
         known = tuple(c for c in commands if _since(c) <= version)
         return self._spawn(self._try(Entry(self._server, self._incarnation, 0, known), timeout_s))
 
+    async def probe(self, timeout_s: float) -> bool:
+        """Commit an empty entry; returns whether it was applied on this server in time."""
+        entry = Entry(self._server, self._incarnation, 0, ())
+        try:
+            await self._engine.propose(encode_entry(entry, self._version()), timeout_s)
+        except ProposalError:
+            return False
+        return True
+
     async def change(self, command: Command, timeout_s: float) -> Outcome:
         """Commit a change of members, audited or not; raises NotExecuted or OutcomeUnknown."""
         entry = Entry(self._server, self._incarnation, 0, (command,))

@@ -16,7 +16,9 @@ from licraft.core.events import ServerCameUp
 from licraft.core.leases import lease_end, recovery_end
 from licraft.core.state import PoolState, ServerStatus
 from licraft.errors import DataError, InvariantBroken
+from licraft.replication.engine import EngineStatus
 from licraft.server.config import ServerConfig
+from licraft.server.log.health import Health
 from licraft.server.log.here import Here
 from licraft.server.log.pool_key import PoolKey
 from licraft.server.log.pool_time import PoolTime
@@ -50,11 +52,12 @@ class LeaseTerm:
         self._proposed.pop(self._serial - _REMEMBERED, None)
         return self._serial
 
-    def renewed(self, serial: int, lease_s: float) -> None:
-        """Extend the lease, counted from when this renewal was proposed: it is committed."""
+    def renewed(self, serial: int, lease_s: float) -> float | None:
+        """Extend the lease by a committed renewal; returns when that was proposed, if known."""
         first_s = self._proposed.pop(serial, None)
         if first_s is not None:
             self.until_s = max(self.until_s, lease_end(first_s, lease_s))
+        return first_s
 
     def runs(self, now_s: float) -> bool:
         """Whether the lease runs."""
@@ -75,6 +78,7 @@ class ServerLease:
         self._proposer = here.proposer
         self._now = here.clock.now
         self._time = time
+        self.health = Health(here)
         self._lease = LeaseTerm()
         self._up_due_s = _NEVER
         # Tells this process's `ServerUp` from one of an earlier process.
@@ -151,31 +155,35 @@ class ServerLease:
             return "recovering"
         return "draining" if self.draining else "serving"
 
-    def tick(self) -> None:
+    def tick(self, status: EngineStatus) -> None:
         """Propose to come up if this server is not up, and follow whether it is drained."""
+        if not self.stopping:
+            self.health.tick(status, up=self.up)
         me = self.state.servers.get(self._config.server)
         draining = me is not None and me.status is ServerStatus.DRAINING
         if draining and not self.draining:
             log.warning("%s is being drained: it grants nothing new", self._config.server)
         self.draining = draining
         if not self.up and not self.stopping:
-            self._come_up(self._now())
+            self._come_up(self._now(), status)
 
     def renews(self) -> bool:
         """Whether the lease is to be renewed."""
-        return self.up and not self._stopped and not self.leaving
+        return self.up and not self._stopped and not self.leaving and self.health.may_renew()
 
     def renewal(self, in_use: dict[str, int]) -> RenewLease:
         """Make the next renewal of the lease, with the seats in use by feature."""
         now = self._now()
         serial, time_s = self._lease.propose(now), self._time.report_s(now)
-        real_s = self._time.wall_s
-        return RenewLease(self._config.server, self.incarnation, serial, in_use, time_s, real_s)
+        name, real_s, slow_disk = self._config.server, self._time.wall_s, self.health.slow_disk
+        return RenewLease(name, self.incarnation, serial, in_use, time_s, real_s, slow_disk)
 
     def renewed(self, serial: int) -> None:
         """Extend the lease by a renewal that was committed."""
         if self.up:
-            self._lease.renewed(serial, self.state.lease_s)
+            proposed_s = self._lease.renewed(serial, self.state.lease_s)
+            if proposed_s is not None:
+                self.health.note_round_trip(proposed_s)
             self.acting_since_s = min(self.acting_since_s, self._now())
 
     def is_this_process(self, event: ServerCameUp) -> bool:
@@ -225,11 +233,11 @@ class ServerLease:
     def stop_acting(self) -> None:
         """End the lease for good."""
         self._stopped = True
+        self.health.close()
         self._lease.begin()
 
-    def _come_up(self, now: float) -> None:
+    def _come_up(self, now: float, status: EngineStatus) -> None:
         """Form the pool if there is none, else propose to come up in it."""
-        status = self._engine.status()
         if now < self._up_due_s or status.leader is None:
             return
         if not self.state.formed:
@@ -237,7 +245,6 @@ class ServerLease:
             if status.leads:
                 self._proposer.attempt(_formation(self._config))
             return
-        self._up_due_s = now + _UP_RETRY_S
         config = self._config
         me = self.state.servers.get(config.server)
         if me is None or not me.votes:
@@ -247,6 +254,9 @@ class ServerLease:
                 f"pool {self.state.pool} writes version {self.state.version} of its log, and this "
                 f"licraft knows up to {versions.KNOWN}: install the release that the others run"
             )
+        if not self.health.may_come_up():
+            return
+        self._up_due_s = now + _UP_RETRY_S
         incarnation, knows, real_s = me.incarnation + 1, versions.KNOWN, self._time.wall_s
         self._proposer.attempt(
             ServerUp(config.server, incarnation, config.threshold, self._nonce, knows, real_s)

@@ -398,6 +398,7 @@ class RaftEngine(StoppableEngine):
             leads=node.leads and not self._gone,
             connected=frozenset(self.process.links),
             caught_up=node.caught_up_learners,
+            syncs=self.process.syncs,
         )
 
     async def transfer(self, server: str) -> None:
@@ -407,6 +408,11 @@ class RaftEngine(StoppableEngine):
         if process.leadership is None or server not in process.links:
             raise NotExecuted(f"{self.server} cannot hand over to {server}")
         process.at_work(partial(process.transfer, server))
+
+    def step_down(self, for_s: float) -> None:
+        """Stop leading (see `Engine`)."""
+        self.process.at_work(partial(self.process.node.step_down, for_s))
+        self._turned()
 
     async def close(self) -> None:
         """Stop in an orderly way, and finish the disk's open writes."""

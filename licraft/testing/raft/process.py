@@ -24,6 +24,7 @@ from licraft.replication.peer_connection import MAX_UNSENT_BYTES
 from licraft.replication.peer_transport import PING_S, SILENCE_S
 from licraft.replication.pysyncobj_engine import CHECK_S, TICK_S, EngineConfig
 from licraft.replication.snapshot import SnapshotStore, reconcile
+from licraft.replication.sync_times import SyncTimes
 from licraft.replication.turns import Turns
 from licraft.testing.disk import DiskFault, PowerCut
 from licraft.testing.raft.checker import Leadership, SafetyBroken
@@ -77,6 +78,7 @@ class EngineProcess:
         self._backlog: list[Callable[[], None]] = []
         self._scheduled = False
         self._sync: Callable[[], None] | None = None
+        self.syncs = SyncTimes(lambda: world.schedule.now)
         self._writing: Writing | None = None
         self._applied_index = 0
         self._term = self._led = 0
@@ -304,10 +306,14 @@ class EngineProcess:
     def _start_sync(self, work: Callable[[], None]) -> None:
         """Have the disk do a sync, at the end of the time that it takes."""
         self._sync = work
+        self.syncs.begin()
         self.after(self._disk_time_s(), self._synced)
 
     def _synced(self) -> None:
         """Do the sync, let the messages leave that waited for it, and take the next turn."""
+        if self.host.hangs:
+            self.after(REST_S, self._synced)
+            return
         work = self._sync
         assert work is not None
         fault: OSError | None = None
@@ -316,6 +322,7 @@ class EngineProcess:
         except OSError as error:
             fault = error
         self._sync = None
+        self.syncs.end()
         self._turns.end_sync(fault)
         self._turn()
 

@@ -88,6 +88,7 @@ class Host:
     file: tuple[str, ...]
     joins: bool = False
     disk_s: float = DISK_S  # how long a sync takes, about
+    hangs: bool = False  # no sync ends
     slept_s: float = 0.0  # for so long its clock has stood still
     fails: bool = False  # its disk may return errors, which end its process
     process: EngineProcess | None = None

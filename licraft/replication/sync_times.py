@@ -1,0 +1,49 @@
+"""Measures how long the disk takes to sync the journal."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Callable
+
+BUCKETS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+"""The upper bounds of the histogram."""
+_RECENT = 5
+_OVERDUE_S = 1.0
+
+
+class SyncTimes:
+    """The durations of one server's syncs. The disk's thread writes them, the event loop reads."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._began_s: float | None = None
+        self._recent = deque([0.0] * _RECENT, maxlen=_RECENT)
+        self._median_s = 0.0
+        self.counts = [0] * (len(BUCKETS_S) + 1)
+        """The syncs in each bucket, and last those above all bounds."""
+        self.total_s = 0.0
+
+    def begin(self) -> None:
+        """Note that a sync begins."""
+        self._began_s = self._clock()
+
+    def end(self) -> None:
+        """Note that the sync has ended."""
+        took_s, self._began_s = self.pending_s, None
+        self._recent.append(took_s)
+        self._median_s = sorted(self._recent)[_RECENT // 2]
+        self.counts[bisect_left(BUCKETS_S, took_s)] += 1
+        self.total_s += took_s
+
+    @property
+    def pending_s(self) -> float:
+        """How long the current sync has taken so far; 0 if there is none."""
+        began_s = self._began_s
+        return 0.0 if began_s is None else self._clock() - began_s
+
+    @property
+    def latency_s(self) -> float:
+        """How long a sync takes now: the median of the last few, unless the current one hangs."""
+        pending_s = self.pending_s
+        return max(self._median_s, pending_s if pending_s > _OVERDUE_S else 0.0)

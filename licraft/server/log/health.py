@@ -1,0 +1,145 @@
+"""Takes a half-alive server out of service, so that the others can take over its clients.
+
+A server with a slow disk, a stalling event loop or a bad link may still get its renewals into the
+log, but see them committed too late to act on them. It would count as up, and neither renew its
+checkouts nor hand them over. Whatever the cause, the symptom is the same: a slow round trip through
+the log. So a server renews its lease only within one lease of a timely round trip. Otherwise it
+sends probes, which are empty entries, and goes down like a server that has crashed.
+
+These rules only ever withhold a renewal, a start or leadership. They cannot issue a seat twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+
+from licraft.core import damping
+from licraft.core.state import ServerState
+from licraft.replication.engine import EngineStatus
+from licraft.server.log.here import Here
+
+log = logging.getLogger(__name__)
+
+SLOW_SYNC_S = 0.25
+"""A leader whose syncs take twice as long misses the followers' election timeout."""
+# In leases. Renewals are a third apart, so with slower round trips than `_TIMELY` the lease lapses.
+_TIMELY, _PROBE_EACH, _STEP_ASIDE = 2 / 3, 1 / 3, 3.0
+
+
+class Health:
+    """Judges whether this server is fit to hold a lease, and to lead."""
+
+    def __init__(self, here: Here) -> None:
+        self._here = here
+        self._timely_since_s = self._timely_until_s = -math.inf
+        self._dispensable = False
+        """Whether the other connected servers are a majority. If not, it serves as best it can."""
+        self._probes: set[asyncio.Task[None]] = set()
+        self._probe_due_s = self._step_down_due_s = -math.inf
+        self._probed_term = 0
+        self._unfit_leader_since_s = math.inf
+        self.slow_disk = False
+        self.lags = False
+        """Whether its last probe took too long, although there is a leader."""
+
+    def note_round_trip(self, proposed_s: float) -> None:
+        """Note that an entry which this server proposed at that time has just been applied here."""
+        now, lease_s = self._here.now(), self._here.state.lease_s
+        if now - proposed_s > _TIMELY * lease_s:
+            return
+        if now >= self._timely_until_s:
+            self._timely_since_s = now
+        self._timely_until_s = max(self._timely_until_s, proposed_s + lease_s)
+        self._set_lags(False)
+
+    def may_renew(self) -> bool:
+        """Whether this server may offer a renewal of its lease."""
+        return not self._dispensable or self._here.now() < self._timely_until_s
+
+    def may_come_up(self) -> bool:
+        """Whether this server may propose to come up."""
+        return self.may_renew() and not self.probation_left_s()
+
+    def probation_left_s(self) -> float:
+        """How much longer this server, if it is flapping, must work before it comes up again."""
+        state, now = self._here.state, self._here.now()
+        me = state.servers.get(self._here.name)
+        if me is None or not damping.is_flapping(me.penalty):
+            return 0.0
+        if not self._is_majority([s for s in self._others(self._here.status()) if s.acts]):
+            return 0.0
+        worked_s = now - self._timely_since_s if now < self._timely_until_s else 0.0
+        return max(0.0, damping.probation_s(me.penalty, state.lease_s, state.relied_s) - worked_s)
+
+    def tick(self, status: EngineStatus, *, up: bool) -> None:
+        """Probe the log if this server has no timely renewals, and stop leading if it is unfit."""
+        others = self._others(status)
+        votes = self._here.name in self._here.state.voters
+        self._dispensable = votes and self._is_majority(others)
+        self.slow_disk = status.syncs is not None and status.syncs.latency_s >= SLOW_SYNC_S
+        if self._dispensable and not (up and self.may_renew()):
+            self._probe(status)
+        if status.leads and self._dispensable and self._is_unfit_to_lead(others, up=up):
+            self._step_down()
+        else:
+            self._unfit_leader_since_s = math.inf
+
+    def close(self) -> None:
+        """Stop probing."""
+        for probe in self._probes:
+            probe.cancel()
+
+    def _others(self, status: EngineStatus) -> list[ServerState]:
+        """The other voters to which this server is connected."""
+        servers = self._here.state.servers.values()
+        return [s for s in servers if s.votes and s.name in status.connected]
+
+    def _is_majority(self, servers: list[ServerState]) -> bool:
+        return 2 * len(servers) > len(self._here.state.voters)
+
+    def _probe(self, status: EngineStatus) -> None:
+        now = self._here.now()
+        if status.leader is None or (now < self._probe_due_s and status.term == self._probed_term):
+            return
+        self._probed_term = status.term
+        self._probe_due_s = now + _PROBE_EACH * self._here.state.lease_s
+        probe = asyncio.get_running_loop().create_task(self._measure(status.term))
+        self._probes.add(probe)
+        probe.add_done_callback(self._probes.discard)
+
+    async def _measure(self, term: int) -> None:
+        proposed_s, timely_s = self._here.now(), _TIMELY * self._here.state.lease_s
+        if await self._here.proposer.probe(timely_s):
+            self.note_round_trip(proposed_s)
+        status = self._here.status()
+        has_leader = status.leader in {self._here.name, *status.connected} and status.term == term
+        self._set_lags(has_leader and self._here.now() >= self._timely_until_s)
+
+    def _set_lags(self, lags: bool) -> None:
+        if lags and not self.lags:
+            log.warning(
+                "%s %s: it stops renewing its lease, so that its clients can move",
+                self._here.name,
+                "has a slow disk" if self.slow_disk else "follows the pool's log too slowly",
+            )
+        self.lags = lags
+
+    def _is_unfit_to_lead(self, others: list[ServerState], *, up: bool) -> bool:
+        """Whether this server cannot hold a lease, or delays all commits that others would not."""
+        if not (self.may_renew() if up else self.may_come_up()):
+            return True
+        disks_known = self._here.state.version >= damping.SINCE
+        faster = [server for server in others if not server.slow_disk]
+        return self.slow_disk and disks_known and self._is_majority(faster)
+
+    def _step_down(self) -> None:
+        """Stop leading after a whole lease of being unfit: no leader marks itself as down."""
+        now, lease_s = self._here.now(), self._here.state.lease_s
+        self._unfit_leader_since_s = min(self._unfit_leader_since_s, now)
+        if now >= max(self._unfit_leader_since_s + lease_s, self._step_down_due_s):
+            why = "its disk is slow" if self.slow_disk else "it cannot hold its lease"
+            log.warning("%s steps down as the leader: %s", self._here.name, why)
+            self._step_down_due_s = now + _STEP_ASIDE * lease_s
+            self._here.engine.step_down(_STEP_ASIDE * lease_s)
