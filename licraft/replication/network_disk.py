@@ -1,4 +1,4 @@
-"""Notices that two machines share a data directory, where a lock may not hold between them.
+"""Finds the disk of a data directory, and notices if two machines share it.
 
 On a network file system a lock may bind its own machine only (nfs(5), `local_lock` and `nolock`).
 But a server that works writes to its journal all the time, and other machines see that.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 WATCH_S = 3.0
@@ -21,18 +22,26 @@ _KINDS = (
 
 def network_kind(directory: Path) -> str:
     """Return the kind of network file system that a directory is on; empty for a local disk."""
-    device = os.stat(directory).st_dev
-    number = f"{os.major(device)}:{os.minor(device)}"
+    return next((kind for kind, _ in _mounts(directory) if kind.startswith(_KINDS)), "")
+
+
+def device_of(directory: Path) -> str:
+    """Return the device or network share that a directory is on; empty if that is unknown."""
+    return next((source for _, source in _mounts(directory)), "")
+
+
+def _mounts(directory: Path) -> Iterator[tuple[str, str]]:
+    """Yield the file system type and the source of each mount of a directory's device."""
     try:
+        device = os.stat(directory).st_dev
         lines = Path("/proc/self/mountinfo").read_text("utf-8", "replace").splitlines()
     except OSError:
-        return ""
+        return
     for line in lines:
-        mount, _, source = line.partition(" - ")
-        kind = source.partition(" ")[0]
-        if mount.split(" ")[2] == number and kind.startswith(_KINDS):
-            return kind
-    return ""
+        mount, _, rest = line.partition(" - ")
+        if mount.split(" ")[2] == f"{os.major(device)}:{os.minor(device)}":
+            kind, _, source = rest.partition(" ")
+            yield kind, source.partition(" ")[0]
 
 
 def is_written(file: Path) -> bool:

@@ -35,6 +35,7 @@ from licraft.server.administration.backups import Backups
 from licraft.server.administration.changes import Changes
 from licraft.server.administration.checks import Checks
 from licraft.server.administration.followed_features import FollowedFeatures
+from licraft.server.administration.health_alerts import HealthAlerts
 from licraft.server.administration.history import UseHistory
 from licraft.server.administration.kept_seats import KeptSeats
 from licraft.server.administration.policy_trials import PolicyTrials
@@ -235,6 +236,7 @@ class LicenseServer:
             events,
             lambda: history.advice,
         )
+        trouble.add_source(HealthAlerts(here, lease.health).current)
         self._told_trouble = trouble.told
         self.notices = trouble.notices
         views = Views(here, lease, grants, reports, keeper, answers, trouble, kept)

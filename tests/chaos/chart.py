@@ -23,12 +23,12 @@ _DENIALS = 18.0
 _DENIED_BIN_PX = 4
 
 FAMILIES = ("kill", "stop", "cut", "disk", "clock")
-"""What a fault does: the begin of its kind; each has a colour."""
+"""What a fault does: a part of its kind; each has a colour."""
 
 
 def family(kind: str) -> str:
     """The family of a kind of fault."""
-    return next((name for name in FAMILIES if kind.startswith(name)), "cut")
+    return next((name for name in FAMILIES if name in kind), "cut")
 
 
 class Drawing:

@@ -92,7 +92,7 @@ def able(machine: Machine) -> list[str]:
     """The kinds of blows that can be dealt on this machine."""
     lacking: set[str] = set()
     if machine.network is None:
-        lacking |= {*OF_CUTS, "cut-apart"}
+        lacking |= {*OF_CUTS, "cut-apart", "cut-often"}
     if not machine.own_disks:
         lacking |= {*OF_DISKS, "disk-full-majority"}
     if not machine.own_clocks:

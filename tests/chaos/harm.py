@@ -6,12 +6,13 @@ not judge.
 
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from support.over_issue import now
+from support.slow_disk import HANGS
 
 from chaos.history import Broken, Exited, Keeper, Mended
-from chaos.nemesis import OF_CUTS, Blow, ways
+from chaos.nemesis import OF_CUTS, OF_SLOW_DISKS, PERIODIC, Blow, ways
 from chaos.network import Network
 from chaos.pool import ChaosPool
 
@@ -20,6 +21,17 @@ AGAIN_S = 2.0
 
 PATIENCE_S = 30.0
 """How much longer than planned it is waited for servers that come back, before the next blow."""
+
+_BREAK_S = {"stop-often": 0.05, "cut-often": 0.8, "kill-often": 5.0}
+"""The longest break of a periodic fault; a crash loop's ends when the server is seen to serve."""
+
+
+@dataclass(slots=True)
+class _Cycle:
+    """Whether a periodic fault is in effect now, and until when."""
+
+    on: bool
+    until_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +66,8 @@ class Nemesis:
         self._full: Counter[str] = Counter()
         self._clocks: dict[str, Counter[int]] = {name: Counter() for name in pool.names}
         self._ended_s: dict[str, float] = {}
+        self._cycles: dict[Blow, _Cycle] = {}
+        self._slow_disks: list[Blow] = []
 
     @property
     def stopped(self) -> set[str]:
@@ -72,6 +86,12 @@ class Nemesis:
             self._mend(landed)
         while self._coming and self._due(self._coming[0], well):
             self._strike(self._coming.pop(0))
+        for blow, cycle in self._cycles.items():
+            is_back = blow.kind == "kill-often" and not cycle.on and blow.targets[0] in well
+            if at_s >= cycle.until_s or is_back:
+                cycle.on = not cycle.on
+                cycle.until_s = at_s + (blow.period_s if cycle.on else _BREAK_S[blow.kind])
+                self._once(blow, 1 if cycle.on else -1)
         for name, times in self._full.items():
             if times > 0 and self._pool.disks is not None:
                 self._pool.disks.fill(self._pool.data(name))  # it may have made some room
@@ -125,6 +145,10 @@ class Nemesis:
     def _deed(self, blow: Blow) -> Callable[[Blow, int], None]:
         """What begins (1) and ends (-1) a blow of this kind; blows of one kind may overlap."""
         kind = blow.kind
+        if kind in PERIODIC:
+            return self._repeat
+        if kind in OF_SLOW_DISKS:
+            return self._slow_down
         if kind in OF_CUTS or kind == "cut-apart":
             return self._cut
         if kind.startswith("kill"):
@@ -134,6 +158,23 @@ class Nemesis:
         if kind.startswith("disk"):
             return self._fill
         return self._move_clock
+
+    def _repeat(self, blow: Blow, change: int):
+        if change > 0:
+            self._cycles[blow] = _Cycle(True, now() + blow.period_s)
+        if change > 0 or self._cycles.pop(blow).on:
+            self._once(blow, change)
+
+    def _once(self, blow: Blow, change: int):
+        """Begin or end one turn of a periodic fault."""
+        turn = replace(blow, kind=PERIODIC[blow.kind])
+        self._deed(turn)(turn, change)
+
+    def _slow_down(self, blow: Blow, change: int):
+        (self._slow_disks.append if change > 0 else self._slow_disks.remove)(blow)
+        for name in blow.targets:
+            delays = [b.period_s or HANGS for b in self._slow_disks if name in b.targets]
+            self._pool.slow_down_disk(name, max(delays, default=0.0))
 
     def _cut(self, blow: Blow, change: int):
         assert self._network is not None

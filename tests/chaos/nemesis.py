@@ -30,6 +30,9 @@ OF_CUTS = (
     "cut-one-way",
     "minority",
 )
+OF_SLOW_DISKS = ("slow-disk", "hanging-disk")
+PERIODIC = {"stop-often": "stop", "cut-often": "cut-peers", "kill-often": "kill"}
+"""Kinds that repeat another one, with short breaks in which the server may come back."""
 OF_DISKS = ("disk-full",)
 OF_CLOCKS = ("clock-far-back",)
 CLOCKS = ("clock", "clock-majority")
@@ -50,6 +53,11 @@ IN_WORDS = {
     "cut-off": "cut from everybody",
     "cut-one-way": "what the first sends to the second is dropped",
     "minority": "cut off together with the far clients",
+    "slow-disk": "its disk is slow",
+    "hanging-disk": "its disk hangs",
+    "stop-often": "stalls (SIGSTOP) most of the time",
+    "cut-often": "its links to the other servers flap",
+    "kill-often": "killed (kill -9) whenever it has come back",
     "disk-full": "its disk is full",
     "clock-far-back": "its wall clock goes back",
     "clock": "its wall clock jumps",
@@ -68,6 +76,7 @@ class Blow:
     """One fault: what is done to `targets`, from when, for how long (s from the begin).
 
     `hurt` are the servers that need not serve meanwhile; `off_s` is how far a clock is moved.
+    `period_s` is the delay of a slow disk, or how long each turn of a periodic fault lasts.
     """
 
     kind: str
@@ -76,11 +85,14 @@ class Blow:
     lasts_s: float
     hurt: tuple[str, ...]
     off_s: int = 0
+    period_s: float = 0.0
 
     @property
     def text(self) -> str:
         """What it is, for people."""
         words = f"{' and '.join(self.targets)}: {IN_WORDS[self.kind]}"
+        if self.period_s:
+            return f"{words} ({self.period_s:.1f} s)"
         return f"{words} by {self.off_s / HOUR_S:+.0f} h" if self.off_s else words
 
 
@@ -130,7 +142,7 @@ def _hurting(
         at_s = over_s + chance.uniform(times.ttl_s, 2 * times.ttl_s)
 
 
-_MINOR = (*OF_PROCESSES, *OF_CUTS, *OF_DISKS, *OF_CLOCKS)
+_MINOR = (*OF_PROCESSES, *OF_CUTS, *OF_DISKS, *OF_CLOCKS, *OF_SLOW_DISKS, *PERIODIC)
 _WHOLE_PART = 0.15
 _SEVERAL = (1, 1, 2, 3)
 
@@ -173,7 +185,9 @@ def _minor(
             begin_s = at_s + chance.uniform(0, 2 * times.lease_s)
             off_s = -30 * DAY_S if kind == "clock-far-back" else 0
             lasts_s = _LASTS.get(kind, _a_while)(chance, times)
-            yield Blow(kind, targets, begin_s, lasts_s, (victim,), off_s)
+            has_period = kind == "slow-disk" or kind in PERIODIC
+            period_s = chance.uniform(0.2, 1.5) * times.lease_s if has_period else 0.0
+            yield Blow(kind, targets, begin_s, lasts_s, (victim,), off_s, period_s)
 
 
 def _whole(
@@ -232,6 +246,7 @@ _LASTS: dict[str, Callable[[random.Random, Times], float]] = {
     "kill": _late,
     "disk-full": _late,
     "minority": _long,
+    **dict.fromkeys((*OF_SLOW_DISKS, *PERIODIC), _long),
 }
 
 

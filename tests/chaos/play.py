@@ -75,6 +75,7 @@ def play(
         time.sleep(scenario.lasts_s)
         mended_s = now()
         scenario.mend(scene)
+        slack_s += 2 * scene.pool.lease_s if scenario.half_alive else 0.0
         bounds = Bounds(scene.pool.lease_s, scene.pool.ttl_s, cast.seats(scenario.full), slack_s)
         promised_s = bounds.ttl_s + HEALED_LEASES * bounds.lease_s
         # Also where some have lost theirs: then others have taken them.

@@ -5,12 +5,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from support import slow_disk
 from support.processes import ServerPool
 
 from chaos.clocks import WallClocks, library, unmoved
 from chaos.disks import SmallDisks
 from chaos.network import Network, NotPossible
-from licraft.cli.common.server_processes import run_command
 
 _PROBE_JUMP_S = -86_400
 
@@ -74,9 +74,17 @@ class ChaosPool(ServerPool):
                 text = text.replace(f"listen: {own.host}:{port}", f"listen: 0.0.0.0:{port}")
             path.write_text(text, encoding="utf-8")
 
-    def start(self, *names: str, run: Callable[[Path], list[str]] = run_command) -> None:
+    def slow_down_disk(self, name: str, delay_s: float) -> None:
+        """Have each sync of a server take so much longer; 0 ends that."""
+        slow_disk.set_delay(self._disk_control(name), delay_s)
+
+    def _disk_control(self, name: str) -> Path:
+        return self.directory / f"{name}.sync-delay"
+
+    def start(self, *names: str) -> None:
         """Start these servers, or all, each in its namespace, by its clock."""
         for name in names or self.names:
+            run = partial(slow_disk.command, self._disk_control(name))
             enter = self._network.enter(name) if self._network is not None else []
             if self.clocks is not None:
                 enter = [*enter, *self.clocks.enter(name)]

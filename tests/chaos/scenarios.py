@@ -7,6 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
 
+from support.slow_disk import HANGS
+
 from chaos.nemesis import DAY_S, HOUR_S, ways
 from chaos.network import Network
 from chaos.pool import ChaosPool
@@ -41,7 +43,8 @@ class Scenario:
 
     `far` is how many of a thousand holders are on the victim's side of a cut;
     `lasts_s` is the time from `break_` to `mend`. `full` has every seat in use. `needs` are what
-    the machine must give each server of its own: `network`, `disk`, `clock`.
+    the machine must give each server of its own: `network`, `disk`, `clock`. A victim
+    that is `half_alive` takes longer to go down than a dead one.
     """
 
     kind: str
@@ -52,6 +55,7 @@ class Scenario:
     needs: tuple[str, ...] = ()
     far: int = 0
     full: bool = True
+    half_alive: bool = False
 
     @property
     def name(self) -> str:
@@ -124,6 +128,10 @@ def _empty_disk(scene: Scene):
         scene.pool.start(scene.victim)
 
 
+def _slow_disk(scene: Scene, leases: float):
+    scene.pool.slow_down_disk(scene.victim, leases * scene.pool.lease_s)
+
+
 def _set_clocks(scene: Scene, by_s: int, others: int = 0):
     """Move the wall clocks of the victim and of so many others."""
     assert scene.pool.clocks is not None
@@ -171,6 +179,8 @@ def _kinds(ttl_s: float) -> dict[str, Callable[[str], Scenario]]:
             "several", role, _stop_and_lie, _undo_all, AWAY_S, ("network", "clock")
         ),
     }
+    for kind, leases in (("sluggish-disk", 0.3), ("slow-disk", 4 / 3), ("hanging-disk", HANGS)):
+        kinds[kind] = partial(_half_alive, kind, leases, ttl_s + 5.0)
     for kind in _ONE_WAY:
         kinds[kind] = partial(_cut_off, kind, partial(_cut_one_way, kind))
     for kind, by_s, others in (
@@ -190,6 +200,12 @@ def _kinds(ttl_s: float) -> dict[str, Callable[[str], Scenario]]:
     ):
         kinds[kind] = partial(_cut_off, kind, cut)
     return kinds
+
+
+def _half_alive(kind: str, leases: float, lasts_s: float, role: str) -> Scenario:
+    """Each sync of the victim takes so many leases."""
+    slow, quick = partial(_slow_disk, leases=leases), partial(_slow_disk, leases=0.0)
+    return Scenario(kind, role, slow, quick, lasts_s, half_alive=True)
 
 
 def _stopped(kind: str, stopped_s: float, role: str) -> Scenario:
@@ -240,6 +256,9 @@ _SOME = (
     ("cut-clients-in", "leader"),
     ("disk-full", "leader"),
     ("disk-full", "follower"),
+    ("sluggish-disk", "leader"),
+    ("slow-disk", "follower"),
+    ("hanging-disk", "leader"),
     ("clock-back", "leader"),
     ("clock-forward", "follower"),
     ("clocks-back", "leader"),

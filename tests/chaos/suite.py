@@ -25,6 +25,8 @@ from chaos.verdict import Verdict
 from licraft.configuration.pool_files import NAMES
 
 LEASE_S, TTL_S = 1.5, 12.0
+LONG_TTL_S = 10 * LEASE_S
+"""The shortest for which docs/limits.rst promises failover from a flapping server."""
 HOLDERS, LONG_HOLDERS = 1000, 300
 HUNGRY = 20
 START_S = 4.0
@@ -120,7 +122,7 @@ def _long_run(options: argparse.Namespace) -> continuous.Run:
         options.servers,
         holders,
         LEASE_S,
-        TTL_S,
+        LONG_TTL_S,
         (options.out or Path("build") / "chaos" / f"{started}-seed-{options.seed}").absolute(),
         f"make chaos ARGS={shlex.quote(arguments)}",
     )

@@ -9,6 +9,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 SEED = 739_976
 SCENARIOS = ("kill/leader/full", "kill-brief/follower/full", "stop-30/leader/full")
+SCENARIOS += ("slow-disk/follower/full", "sluggish-disk/leader/full")
 
 
 @pytest.mark.gate

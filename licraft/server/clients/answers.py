@@ -107,7 +107,8 @@ class Answers:
         if lease.leaving:
             return self.elsewhere(Code.DRAINING, f"{name} is being removed from the pool")
         if not lease.acts():
-            detail = f"{name} does not hold its lease: it hears no majority of the pool"
+            why = lease.health.reason() or "it hears no majority of the pool"
+            detail = f"{name} does not hold its lease: {why}"
             return self.elsewhere(Code.NO_QUORUM, detail)
         return None
 

@@ -26,6 +26,11 @@ SLOW_SYNC_S = 0.25
 """A leader whose syncs take twice as long misses the followers' election timeout."""
 # In leases. Renewals are a third apart, so with slower round trips than `_TIMELY` the lease lapses.
 _TIMELY, _PROBE_EACH, _STEP_ASIDE = 2 / 3, 1 / 3, 3.0
+_REASONS = {
+    "slow_disk": "its disk is slow",
+    "lagging": "it lags behind the pool, as on an overloaded machine or a slow network",
+    "flapping": "it keeps restarting or losing its connections",
+}
 
 
 class Health:
@@ -35,13 +40,14 @@ class Health:
         self._here = here
         self._timely_since_s = self._timely_until_s = -math.inf
         self._dispensable = False
-        """Whether the other connected servers are a majority. If not, it serves as best it can."""
+        """Whether the other live servers are a majority. If not, it serves as best it can."""
         self._probes: set[asyncio.Task[None]] = set()
         self._probe_due_s = self._step_down_due_s = -math.inf
         self._probed_term = 0
         self._unfit_leader_since_s = math.inf
         self.slow_disk = False
-        self.lags = False
+        self._up = self._has_been_up = False
+        self._lags = False
         """Whether its last probe took too long, although there is a leader."""
 
     def note_round_trip(self, proposed_s: float) -> None:
@@ -59,8 +65,8 @@ class Health:
         return not self._dispensable or self._here.now() < self._timely_until_s
 
     def may_come_up(self) -> bool:
-        """Whether this server may propose to come up."""
-        return self.may_renew() and not self.probation_left_s()
+        """Whether this server may propose to come up; at its start, that is its first probe."""
+        return (self.may_renew() or not self._has_been_up) and not self.probation_left_s()
 
     def probation_left_s(self) -> float:
         """How much longer this server, if it is flapping, must work before it comes up again."""
@@ -68,20 +74,37 @@ class Health:
         me = state.servers.get(self._here.name)
         if me is None or not damping.is_flapping(me.penalty):
             return 0.0
-        if not self._is_majority([s for s in self._others(self._here.status()) if s.acts]):
+        if not self._is_majority([s for s in self._others() if s.acts]):
             return 0.0
         worked_s = now - self._timely_since_s if now < self._timely_until_s else 0.0
         return max(0.0, damping.probation_s(me.penalty, state.lease_s, state.relied_s) - worked_s)
 
+    def cause(self) -> str:
+        """Why this server keeps itself out of service, as a key of `_REASONS`; else empty."""
+        stopped_renewing = self._has_been_up and not self.may_renew()
+        if stopped_renewing and self.slow_disk:
+            return "slow_disk"
+        if not self._has_leader(self._here.status()):
+            return ""  # It is cut off, which explains everything else.
+        if stopped_renewing and self._lags:
+            return "lagging"
+        return "flapping" if not self._up and self.probation_left_s() else ""
+
+    def reason(self) -> str:
+        """The `cause` as a clause for messages."""
+        return _REASONS.get(self.cause(), "")
+
     def tick(self, status: EngineStatus, *, up: bool) -> None:
         """Probe the log if this server has no timely renewals, and stop leading if it is unfit."""
-        others = self._others(status)
-        votes = self._here.name in self._here.state.voters
-        self._dispensable = votes and self._is_majority(others)
+        self._up = up
+        self._has_been_up |= up
+        live = [s for s in self._others() if s.acts or s.name in status.connected]
+        self._dispensable = self._is_majority(live) and self._here.name in self._here.state.voters
         self.slow_disk = status.syncs is not None and status.syncs.latency_s >= SLOW_SYNC_S
-        if self._dispensable and not (up and self.may_renew()):
+        withholds = not (self.may_renew() if up else self.may_come_up())
+        if withholds:
             self._probe(status)
-        if status.leads and self._dispensable and self._is_unfit_to_lead(others, up=up):
+        if status.leads and self._should_step_down(status, withholds=withholds):
             self._step_down()
         else:
             self._unfit_leader_since_s = math.inf
@@ -91,10 +114,10 @@ class Health:
         for probe in self._probes:
             probe.cancel()
 
-    def _others(self, status: EngineStatus) -> list[ServerState]:
-        """The other voters to which this server is connected."""
+    def _others(self) -> list[ServerState]:
+        """The other voters."""
         servers = self._here.state.servers.values()
-        return [s for s in servers if s.votes and s.name in status.connected]
+        return [s for s in servers if s.votes and s.name != self._here.name]
 
     def _is_majority(self, servers: list[ServerState]) -> bool:
         return 2 * len(servers) > len(self._here.state.voters)
@@ -114,25 +137,26 @@ class Health:
         if await self._here.proposer.probe(timely_s):
             self.note_round_trip(proposed_s)
         status = self._here.status()
-        has_leader = status.leader in {self._here.name, *status.connected} and status.term == term
-        self._set_lags(has_leader and self._here.now() >= self._timely_until_s)
+        same_leader = self._has_leader(status) and status.term == term
+        self._set_lags(same_leader and self._here.now() >= self._timely_until_s)
+
+    def _has_leader(self, status: EngineStatus) -> bool:
+        return status.leader == self._here.name or status.leader in status.connected
 
     def _set_lags(self, lags: bool) -> None:
-        if lags and not self.lags:
-            log.warning(
-                "%s %s: it stops renewing its lease, so that its clients can move",
-                self._here.name,
-                "has a slow disk" if self.slow_disk else "follows the pool's log too slowly",
-            )
-        self.lags = lags
+        lagged, self._lags = self._lags, lags
+        if lags and not lagged and (reason := self.reason()):
+            log.warning("%s stops renewing its lease because %s", self._here.name, reason)
 
-    def _is_unfit_to_lead(self, others: list[ServerState], *, up: bool) -> bool:
-        """Whether this server cannot hold a lease, or delays all commits that others would not."""
-        if not (self.may_renew() if up else self.may_come_up()):
-            return True
+    def _should_step_down(self, status: EngineStatus, *, withholds: bool) -> bool:
+        """Whether this leader has no lease or a slow disk, and others could do better without it."""
+        if not withholds and not self.slow_disk:
+            return False
+        others = [s for s in self._others() if s.name in status.connected]
+        if withholds:
+            return self._is_majority(others)
         disks_known = self._here.state.version >= damping.SINCE
-        faster = [server for server in others if not server.slow_disk]
-        return self.slow_disk and disks_known and self._is_majority(faster)
+        return disks_known and self._is_majority([s for s in others if not s.slow_disk])
 
     def _step_down(self) -> None:
         """Stop leading after a whole lease of being unfit: no leader marks itself as down."""

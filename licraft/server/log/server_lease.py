@@ -81,6 +81,7 @@ class ServerLease:
         self.health = Health(here)
         self._lease = LeaseTerm()
         self._up_due_s = _NEVER
+        self._up_proposed_s = float("inf")
         # Tells this process's `ServerUp` from one of an earlier process.
         self._nonce = secrets.token_hex(8)
         self._recovering_until_s = _NEVER
@@ -203,6 +204,8 @@ class ServerLease:
     def came_up(self, incarnation: int) -> None:
         """Begin a new start of this server; it acts once its lease is renewed."""
         self._proposer.begin(incarnation)
+        self.health.note_round_trip(min(self._up_proposed_s, self._now()))
+        self._up_proposed_s = float("inf")
         self._lease.begin()
         self.incarnation = incarnation
         self.up = True
@@ -257,6 +260,7 @@ class ServerLease:
         if not self.health.may_come_up():
             return
         self._up_due_s = now + _UP_RETRY_S
+        self._up_proposed_s = min(self._up_proposed_s, now)
         incarnation, knows, real_s = me.incarnation + 1, versions.KNOWN, self._time.wall_s
         self._proposer.attempt(
             ServerUp(config.server, incarnation, config.threshold, self._nonce, knows, real_s)

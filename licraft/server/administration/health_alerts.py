@@ -1,0 +1,40 @@
+"""Alerts about a server that runs, but has a slow disk or has taken itself out of service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from licraft.monitoring.alerts import alert
+from licraft.pool_bodies import Concern
+from licraft.replication.network_disk import device_of
+from licraft.replication.sync_times import BUCKETS_S
+from licraft.server.log.health import Health
+from licraft.server.log.here import Here
+
+
+class HealthAlerts:
+    """Puts the findings of one server's `Health` into words."""
+
+    def __init__(self, here: Here, health: Health) -> None:
+        self._here = here
+        self._health = health
+        self._device = device_of(here.config.data_dir)  # Later, the disk may hang.
+
+    def current(self) -> Iterator[Concern]:
+        """The alerts that apply now."""
+        me, health, syncs = self._here.name, self._health, self._here.status().syncs
+        if health.slow_disk and syncs is not None:
+            # Rounded down to a bucket, because each change of an alert is sent to all peers.
+            seconds = max((bound for bound in BUCKETS_S if bound <= syncs.latency_s), default=0.0)
+            directory = str(self._here.config.data_dir)
+            disk = f"{self._device} ({directory})" if self._device else directory
+            text = f"server {me} has a slow disk: a sync of {disk} takes more than {seconds:g} s"
+            yield alert(
+                "disk_slow", text, me, directory=directory, device=self._device, seconds=seconds
+            )
+        if cause := health.cause():
+            text = (
+                f"server {me} is out of service because {health.reason()}; its clients move to"
+                " the other servers, and it returns by itself when it has recovered"
+            )
+            yield alert("server_unhealthy", text, me, cause=cause)

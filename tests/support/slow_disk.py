@@ -1,0 +1,42 @@
+"""Runs the `licraft` command on a disk that a test can slow down or hang while the server runs.
+
+`python slow_disk.py CONTROL ARGUMENTS...`: each sync takes as many seconds longer as the file
+CONTROL says. A sync that is under way follows a change of the file.
+"""
+
+import os
+import runpy
+import sys
+import time
+from pathlib import Path
+
+HANGS = float("inf")
+_POLL_S = 0.02
+
+
+def command(control: Path, config: Path) -> list[str]:
+    """The command of a server whose syncs follow `control`."""
+    return [sys.executable, "-P", __file__, str(control), "run", "--config", str(config)]
+
+
+def set_delay(control: Path, seconds: float):
+    """Have each sync take so much longer from now on."""
+    aside = control.with_suffix(".new")
+    aside.write_text(str(seconds))
+    aside.replace(control)
+
+
+def _delayed(sync, control: Path):
+    def slow_sync(file):
+        began_s = time.monotonic()
+        while control.exists() and time.monotonic() - began_s < float(control.read_text()):
+            time.sleep(_POLL_S)
+        sync(file)
+
+    return slow_sync
+
+
+if __name__ == "__main__":
+    _control = Path(sys.argv.pop(1))
+    os.fsync, os.fdatasync = _delayed(os.fsync, _control), _delayed(os.fdatasync, _control)
+    runpy.run_module("licraft", run_name="__main__", alter_sys=True)
