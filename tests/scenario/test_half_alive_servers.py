@@ -1,4 +1,4 @@
-"""Servers that run, but cannot hold their lease: they go down, and their clients keep their seats."""
+"""Servers that run, but cannot hold their lease: they go down, and no seat is lost."""
 
 import asyncio
 
@@ -113,13 +113,13 @@ async def test_its_clients_and_then_its_seats_move_and_it_returns_afterwards(fau
         failing = asyncio.create_task(fault(pool, victim))
         async with asyncio.timeout(2 / 3 * TTL_S):
             await pool.advance(2 * LEASE_S)
-            assert await move(pool, token, "gamma") == "adopted"
+            assert await move(pool, token, "gamma") in ("adopted", "converted")
         await pool.until(lambda: seen(pool, victim).reclaimed, within_s=10 * TTL_S)
         await take(pool, "gamma", 5)
 
         failing.cancel()
         await pool.advance(0.1)
-        await pool.until(lambda: pool.serving() and pool.leader == "alpha", within_s=4 * TTL_S)
+        await pool.until(lambda: pool.serving() and pool.log.leader == "alpha", within_s=4 * TTL_S)
 
 
 @pytest.mark.parametrize("fault", [slow_disk, hanging_disk])

@@ -149,7 +149,7 @@ class Health:
             log.warning("%s stops renewing its lease because %s", self._here.name, reason)
 
     def _should_step_down(self, status: EngineStatus, *, withholds: bool) -> bool:
-        """Whether this leader has no lease or a slow disk, and others could do better without it."""
+        """Whether this leader has no lease or a slow disk, and a majority could do better."""
         if not withholds and not self.slow_disk:
             return False
         others = [s for s in self._others() if s.name in status.connected]
