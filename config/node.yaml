@@ -79,27 +79,35 @@ leader_handback: true
 # refused at once.
 expiry_grace: 7d
 
-# Who is told of trouble that lasts for `after`: once, and once more when it is over. `licraft notify --config
-# FILE` sends a test. The server that leads sends, so write the same into the files of all servers.
+# Where alerts are sent once they have lasted for `after`, and again when they are resolved (docs/alerts.rst).
+# The leader sends them, so use the same section on all servers. `licraft notify` sends a test.
 notify:
   after: 2m
-  # Also of seats that lacked: at most once a week for each of four topics.
+  # Also send advice on seat shortages, at most once a week for each topic.
   advice: true
   mail:
     to: [admin@example.com]
     from: licraft@example.com
     # Default: localhost:25.
     server: smtp.example.com:587
-    # none, starttls or tls. Default: none on this machine, elsewhere starttls.
+    # none, starttls or tls. Default: tls on port 465, none for this machine, otherwise starttls.
     security: starttls
     user: licraft
     password_file: /etc/licraft/mail.password
-  # Gets a POST with JSON; with a secret it is signed as standardwebhooks.com says.
+  # The next four need the extra licraft[notify]. Each file has a secret: an incoming webhook's URL, or an
+  # integration key. `url` and `key` take them directly.
+  slack: {url_file: /etc/licraft/slack.url}
+  teams: {url_file: /etc/licraft/teams.url}
+  mattermost: {url_file: /etc/licraft/mattermost.url}
+  pagerduty: {key_file: /etc/licraft/pagerduty.key}
+  # Gets a POST with JSON. With a secret it is signed according to standardwebhooks.com.
   webhook:
-    url: https://chat.example.com/hooks/licraft
+    url: https://alerts.example.com/licraft
     secret_file: /etc/licraft/webhook.secret
-  # A program that reads the message from its standard input.
-  command: /usr/local/bin/tell-licraft
+  # A program that reads each message from its standard input.
+  command: /usr/local/bin/licraft-alert
+  # Certificate authorities that these channels trust, besides the system's.
+  ca_file: /etc/licraft/company-ca.crt
 
 # json, one object a line, or text: without `format`, text on a terminal and json elsewhere. The level is
 # debug, info, warning or error.

@@ -71,9 +71,7 @@ class RunningServer:
         self._note_authority()
 
     def _note_authority(self) -> None:
-        self.server.note_certificate(
-            "the authority in `peer_tls.ca`", self._engine.authority_ends_s
-        )
+        self.server.note_certificate("peer_tls.ca", self._engine.authority_ends_s)
 
     def check_dismissal(self) -> None:
         """Raise DataError if the others say that this server can never take part with its data.

@@ -34,7 +34,7 @@ export function Notices() {
       html`<p>
         ${channels.length ? `${server} is set to send them by ${listed(channels.map(named), 9)}.` : `${server} tells nobody of trouble.`}
         ${" "}<span class="soft">
-          Mail, webhooks and commands are set under <code>notify</code> in each server's configuration file.
+          Email, chats, PagerDuty, webhooks and commands are set under <code>notify</code> in each server's configuration file.
           ${leader && leader !== server && ` The leader sends, and that is ${leader} now.`}
         </span>
       </p>`
@@ -110,7 +110,7 @@ function askToTest(server, channels, more) {
   };
   open(
     () => html`<${Change} title="Send a test notice?" does="Send" act=${act}>
-      <p>${server} sends it by ${listed(channels.map(named), 9)}${mails(channels) && more.length > 0 && `, and to ${listed(more, 9)}`}. That may take half a minute.</p>
+      <p>${server} sends it by ${listed(channels.map(named), 9)}${mails(channels) && more.length > 0 && `, and to ${listed(more, 9)}`}. That may take up to a minute.</p>
     <//>`,
   );
 }

@@ -1,6 +1,7 @@
 """Real servers and programs of each release are upgraded to today's licraft, with seats held."""
 
 import shutil
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -129,3 +130,56 @@ def test_no_seat_is_lost_and_none_is_granted_twice(python, pool):
         wait_for(lambda: valid() == HELD, 5, "all seats are held after a restart of all servers")
     assert programs.returncode == 0
     wait_for(lambda: not pool.holders("beta"), PATIENCE_S, "all seats are back")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("python", ["94bd2dce"], indirect=True)
+def test_an_alert_is_sent_once_whichever_release_leads(python, pool):
+    def released(config):
+        return [*python, "-m", "licraft", "run", "--config", str(config)]
+
+    told, program = pool.directory / "told", pool.directory / "tell"
+    told.touch()
+    program.write_text(f'#!/bin/sh\nsed "s/^/$LICRAFT_NOTICE_STATE /" >> {told}\n')
+    program.chmod(0o755)
+    for name in pool.names:
+        with (pool.directory / f"{name}.yaml").open("a") as config:
+            config.write("\nnotify: {after: 6s, command: tell}\n")
+
+    def sent(name):
+        lines = told.read_text().splitlines()
+        return [line.split()[0] for line in lines if f"{name}.key" in line and "Fix: " not in line]
+
+    def restart_alpha(run):
+        pool.stop("alpha")
+        pool.start("alpha", run=run)
+        pool.wait_ready(within_s=PATIENCE_S)
+        wait_for(lambda: pool.get("alpha", "/v1/pool")["leader"] == "alpha", PATIENCE_S, "handback")
+
+    def set_mode(name, mode, expected):
+        """Raise or resolve an alert. The leader has then had time to send any false one."""
+        (pool.directory / f"{name}.key").chmod(mode)
+        pool.processes[name].process.send_signal(signal.SIGHUP)
+        wait_for(lambda: sent(name) == expected, PATIENCE_S, f"{expected} for {name}")
+
+        def is_recorded():
+            notices = pool.get("alpha", "/v1/notices")["notices"]
+            return all(notice["told"] for notice in notices if f"{name}.key" in notice["text"])
+
+        wait_for(is_recorded, PATIENCE_S, "the leader has recorded it")
+
+    pool.start("alpha", "beta", run=released)
+    pool.start("gamma")
+    pool.wait_ready(within_s=PATIENCE_S)
+    set_mode("beta", 0o644, ["begun"])
+    restart_alpha(None)
+    set_mode("gamma", 0o644, ["begun"])
+    restart_alpha(released)
+    set_mode("beta", 0o600, ["begun", "over"])
+    pool.stop("beta")
+    pool.start("beta")
+    pool.wait_ready(within_s=PATIENCE_S)
+    restart_alpha(None)
+    set_mode("beta", 0o644, ["begun", "over", "begun"])
+    assert sent("gamma") == ["begun"]
+    set_mode("gamma", 0o600, ["begun", "over"])

@@ -103,7 +103,7 @@ async def test_a_channel_that_fails_repeats_nothing_at_the_others(people):
         await pool.until(lambda: line in people.heard(), within_s=60.0)
         await pool.advance(200.0)
         assert people.heard().count(line) == 1
-        assert any("people are not told" in each for each in pool.server("alpha").pool().trouble)
+        assert "channel_failing" in [each.code for each in pool.server("alpha").pool().concerns]
         chat.away = False
         await pool.until(lambda: line in chat.heard(), within_s=120.0)
         assert people.heard().count(line) == 1

@@ -32,7 +32,7 @@ from licraft.machine.notifying import (
     make_test_message,
     name_channels,
 )
-from licraft.monitoring import alerts, legacy_alerts
+from licraft.monitoring import alerts
 from licraft.monitoring.events import EventKind
 from licraft.monitoring.notices import ChannelView, NoticeList, NoticeView
 from licraft.pool_bodies import Concern
@@ -70,13 +70,13 @@ class Notices:
         events: Events,
         trouble: Concerns,
         advice: Concerns,
-        cut_off: Callable[[], Concern | str | None],
+        cut_off: Callable[[], Concern | None],
     ) -> None:
         self._here = here
         self._events = events
         self._trouble = trouble
         self._advice = advice if here.config.notify_advice else list
-        self._cut_off = CutOff(here, lambda: _structured(cut_off()))
+        self._cut_off = CutOff(here, cut_off)
         self._queues = {
             name: ChannelQueue(here, name, channel, self._check_soon)
             for name, channel in name_channels(here.config.channels).items()
@@ -86,11 +86,6 @@ class Notices:
         self._committing: asyncio.Task[None] | None = None
         self._reported_channels: set[str] = set()
         self._due_s = self._test_due_s = float("-inf")
-
-    @property
-    def faults(self) -> list[DeliveryError]:
-        """Why channels are failing."""
-        return [queue.error for queue in self._queues.values() if queue.error]
 
     def channel_alerts(self) -> list[Concern]:
         """An alert for each failing channel. It stays until a message gets through."""
@@ -306,7 +301,3 @@ class Notices:
         self._committing = None
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("alerts could not be recorded", exc_info=error)
-
-
-def _structured(alert: Concern | str | None) -> Concern | None:
-    return legacy_alerts.parse(alert) if isinstance(alert, str) and alert else alert or None

@@ -3,6 +3,7 @@
 from support.pools import ALPHA, Pool
 
 from licraft.core.codec import decode_state, encode_state
+from licraft.core.notices import AlertDetails, Receipt
 from licraft.core.rules.notices import MAX_NOTICES
 from licraft.core.site_commands import NoteTrouble
 from licraft.core.versions import KNOWN
@@ -38,3 +39,24 @@ def test_there_are_only_so_many():
     note(pool, begun=tuple((f"k{n}", "odd") for n in range(MAX_NOTICES + 5)))
     assert len(pool.state.notices) == MAX_NOTICES
     assert len(note(pool, over=("none",), told=(("none", True),))) == MAX_NOTICES
+
+
+def test_a_receipt_applies_only_to_the_notification_that_was_sent():
+    pool = Pool(knows=KNOWN)
+    note(pool, begun=(("a", "a is odd"),))
+    notice = pool.state.notices["a"]
+    sent = Receipt("a", notice.index, False, "mail")
+    deferred = Receipt("a", notice.index, False, "mail", ("ann@example.com",))
+    note(pool, receipts=(deferred, Receipt("a", notice.index - 1, False, "slack")))
+    assert notice.progress == {"mail": ("ann@example.com",)}
+    note(pool, receipts=(sent, deferred))
+    assert notice.progress == {"mail": ()}
+    note(pool, over=("a",), receipts=(sent,), time_s=7)
+    assert (notice.progress, notice.changed_s) == ({}, 7)
+
+
+def test_version_3_keeps_nothing_that_its_snapshot_would_lose():
+    pool = Pool(knows=3)
+    details = AlertDetails("a", "no_license", "", "licenses", "critical", "{}", "")
+    note(pool, begun=(("a", "a is odd"),), details=(details,), time_s=7)
+    assert pool.state.notices["a"].details is None
