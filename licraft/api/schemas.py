@@ -108,6 +108,8 @@ FIELDS = {
     "confirm": "By id, the `down_index` of each result that asked for it, if the seats are valid",
     "down_index": "What the client repeats in `confirm`, if its seats are still valid",
     "retry_after": "In how many seconds to ask again",
+    "healthy": "Whether the pool can rely on it: it is up, its disk keeps up, it does not flap",
+    "say": "The message of the policy's rule that refuses the checkout",
     "opens": "When a feature opens that is closed at some hours, as 2026-12-24T06:00:00Z",
     "entitled": "The licensed seats",
     "deployed": "The seats in service",
