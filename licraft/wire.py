@@ -202,7 +202,8 @@ PROBLEM_TYPE = "urn:licraft:problem:"
 class Problem(Struct, omit_defaults=True):
     """The answer to a request that failed: a problem document (RFC 9457) with a stable `code`.
 
-    `opens` is when a feature that is closed by a rule with hours can be had again.
+    `opens` is when a feature that is closed by a rule with hours can be had again, and `say` is
+    the message of the rule that refuses it.
     """
 
     status: int
@@ -219,6 +220,7 @@ class Problem(Struct, omit_defaults=True):
     retry_after: float | None = None
     servers: ServerList | None = None
     opens: str | None = None
+    say: str | None = None
 
 
 class ServerView(Struct, omit_defaults=True):

@@ -83,7 +83,7 @@ def answer(check: Check) -> str:
         are = "is" if check.unused == 1 else "are"
         return f"Yes: {seats(check.unused, check.feature)} {are} free."
     if check.reason == "unknown_feature":
-        return f"N{check.detail[1:]}."
+        return f"{check.detail[:1].upper()}{check.detail[1:]}."
     if not check.detail.startswith(f"{check.feature}: "):
         return f"No: {check.detail}."
     asked = "No seat" if check.count == 1 else f"Not {check.count} seats"
@@ -104,6 +104,12 @@ def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:
         case "not_licensed":
             yield "What is licensed", f"licraft features {feature}"
             yield "Administrator", "a new license code: licraft license add-code CODE"
+        case "excluded":
+            if check.help:
+                yield "What would help", check.help
+            if check.opens:
+                yield "Wait for it", f"licraft exec {feature} --wait 12h -- COMMAND"
+            yield "All rules", "licraft policy show"
         case _ if check.help:
             yield "What would help", check.help
     if check.contact and not check.granted:

@@ -13,7 +13,8 @@ class Check(Struct):
     `unused` is the most that one checkout would get now. `reason` is the code of the problem that a
     checkout would get, `help` its remedy for now. `holders` have the seats, the longest first, at
     most 100. `place` is the place in the queue that a new request would get, and `usual` for how
-    many seconds people have waited of late.
+    many seconds people have waited of late. If a rule refuses the checkout, `say` is that rule's
+    message, and `opens` when its hours end.
     """
 
     feature: str
@@ -30,3 +31,5 @@ class Check(Struct):
     place: int = 0
     usual: float | None = None
     contact: str = ""
+    say: str = ""
+    opens: str = ""

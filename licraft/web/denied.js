@@ -6,14 +6,9 @@ import { html } from "./library.js";
 import { Who } from "./who.js";
 import { count, moment, quoted, sentence } from "./words.js";
 
-/** The reason of a denial, without the name of its feature, and without the contact: the page names it. */
+/** The reason of a denial. The page has named the feature, so a leading feature name is not repeated. */
 export const reasonOf = ({ text, reason, feature }) =>
-  text
-    ? quoted(text.replace(`${feature}: `, "").replace(/; ask: .*/s, ""))
-    : (reason ?? "").replaceAll("_", " ");
-
-/** The remedy without its advice for the command line. */
-const helpOf = ({ help }) => quoted(help.replace(/: `licraft [^`]*` has them$|, as `licraft [^`]*` does/, ""));
+  text ? quoted(text.replace(`${feature}: `, "")) : (reason ?? "").replaceAll("_", " ");
 
 export function Denied({ all = [], withFeature = false }) {
   // Somebody who tries again and again is one card.
@@ -25,6 +20,6 @@ export function Denied({ all = [], withFeature = false }) {
     one,
   ) => html`<${Who} client=${one.client} /> wanted ${count(one.count, "seat")}${withFeature && ` of ${one.feature}`} at${" "}
     ${moment(one.time)}${one.before > 0 && `, and ${one.before === 1 ? "once" : `${one.before} times`} before`}
-    <p>${sentence(reasonOf(one))}.${one.help && ` Would have helped: ${helpOf(one)}.`}</p>`;
+    <p>${sentence(reasonOf(one))}.${one.help && ` Would have helped: ${quoted(one.help)}.`}</p>`;
   return html`<${Cards} title="Denied today" kind="denied" all=${cards} card=${card} />`;
 }

@@ -37,7 +37,7 @@ export function mayEnd(name) {
 
 /** `bad` is the trouble, `rest` what else the sentence says; without trouble it is all `rest`. */
 export function headline() {
-  const { server, leader, license } = pool.value;
+  const { server, leader, license, concerns = [] } = pool.value;
   if (asOf.value || role.value === "") {
     const rest = `This picture is of ${moment(asOf.value || undefined, { seconds: true })}.`;
     if (role.value === "") return { bad: "The pool asks for a new token.", rest };
@@ -48,9 +48,13 @@ export function headline() {
     return { bad: "No seats are granted.", rest: `${server} hears no majority of the servers.` };
   }
   if (!leader) {
-    const chooses = 2 * pool.value.servers.filter(isHeard).length > pool.value.servers.filter(counts).length;
-    const rest = chooses ? "The others are choosing one, and grant seats meanwhile." : `${server} hears no majority, and soon grants no seats.`;
-    return { bad: "No server leads the pool.", rest };
+    if (2 * pool.value.servers.filter(isHeard).length > pool.value.servers.filter(counts).length) {
+      return { bad: "", rest: "The servers are electing a leader, and still grant seats." };
+    }
+    return { bad: "No server leads the pool.", rest: `${server} hears no majority, and soon grants no seats.` };
+  }
+  if (concerns.some(({ code }) => code === "restore_pending")) {
+    return { bad: "A backup is being restored.", rest: "No seats are granted until that is done." };
   }
   if (!license.sequence) {
     return { bad: "No license is installed.", rest: "No program gets a seat." };
@@ -83,7 +87,10 @@ function ofSeats() {
   if (full.length) return { bad: say(full, "is full", "are full"), rest: "Nobody waits." };
   const kept = named((seats) => seats.reserved && !unused(seats));
   if (kept.length) return { bad: "", rest: `Only reserved seats of ${listed(kept)} are left.` };
-  const well = pool.value.trouble?.length ? "Every" : "All is well: every";
+  const { concerns = [], trouble = [] } = pool.value;
+  // Guests get no concerns, only a line of text if there is an alert.
+  const hasAlert = concerns.length ? concerns.some(({ severity }) => severity !== "info") : trouble.length > 0;
+  const well = hasAlert ? "Every" : "All is well: every";
   return { bad: "", rest: `${well} feature has free seats.` };
 }
 

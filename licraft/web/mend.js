@@ -1,4 +1,4 @@
-// The lines of trouble and advice. Each leads to the place where it is mended, by its topic.
+// Alerts, planned work and advice. Each links to where it is fixed, by its topic and code, never by its text.
 
 import { address } from "./address.js";
 import { mayAudit, mayChange, seesFiles } from "./api.js";
@@ -9,7 +9,7 @@ import { pool } from "./state.js";
 import { dated, quoted } from "./words.js";
 
 const link = (text, to) => html`<a href=${address(to)}>${text}</a>`;
-const server = ({ about }) => link(`Open ${about}`, { page: "servers", of: about });
+const server = ({ about }) => about && link(`Open ${about}`, { page: "servers", of: about });
 const toBuy = () => mayAudit() && link("See how many to buy", { page: "use" });
 
 /** Each topic that the servers know: its name for people, and the way for a line. */
@@ -30,17 +30,16 @@ export const TOPICS = new Map([
 
 /** The pool's clock can only be set back, and only by that of the server that is asked. */
 function clock(line) {
-  const may = mayChange() && line.about === pool.value.server && line.text.includes("set-clock");
+  const may = mayChange() && line.about === pool.value.server && line.code === "pool_clock_ahead";
   return may ? html`<button onClick=${() => askToSetClock(line.about)}>Set the clock</button>` : server(line);
 }
 
-function notices(line) {
-  return mayChange() && line.about === pool.value.server
-    ? link("Test the notices", { page: "settings" })
-    : server(line);
+function notices() {
+  return mayChange() && link("Test the notices", { page: "settings" });
 }
 
-function license() {
+function license({ code }) {
+  if (code === "restore_pending") return null;
   if (mayChange()) return html`<button onClick=${askForLicense}>Install or add</button>`;
   return link("Show the features", { sort: "ends" });
 }
@@ -50,17 +49,15 @@ function seats({ about }) {
   return mayAudit() && link("Open the log", { page: "log" });
 }
 
-function policy({ text }) {
-  const lines = /^policy \d+, line (\d+)/.exec(text)?.[1];
-  return seesFiles() && link("Open the policy", { page: "policy", lines });
+function policy({ params }) {
+  return seesFiles() && link("Open the policy", { page: "policy", lines: params.line });
 }
 
-/** The lines of the pool. Guests, and servers of older releases, have no topics. */
+/** The pool's alerts, planned work and advice. Guests only get a line of text. */
 export function concerns() {
-  const { concerns: all = [], trouble = [], advice = [] } = pool.value;
-  const known = new Map(all.map((line) => [line.text, line]));
-  const line = (kind) => (text) => ({ text, ...known.get(text), kind });
-  return [...trouble.map(line("")), ...advice.map(line("advice"))];
+  const { concerns: all = [], trouble = [] } = pool.value;
+  if (!all.length) return trouble.map((text) => ({ text, kind: "" }));
+  return all.map((line) => ({ ...line, kind: line.severity === "info" ? "advice" : "" }));
 }
 
 /** A list of some `concerns`; `leads` says which of them get their way. */

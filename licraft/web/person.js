@@ -97,7 +97,7 @@ function Check({ feature, client: { user, host }, seats, before }) {
     path,
     (event) => event.feature === feature || event.kind === "administration",
   );
-  const { granted, reason, detail, place } = asked.found ?? {};
+  const { granted, reason, detail, place, say = "" } = asked.found ?? {};
   if (!asked.found || asked.fault) {
     return html`<${Unread} asked=${{ fault: asked.fault }} what="the state now" /> <${Help} feature=${feature} />`;
   }
@@ -109,7 +109,7 @@ function Check({ feature, client: { user, host }, seats, before }) {
     ${why === before ? "That is still so." : `${before ? `Now: ${why}` : `No. ${sentence(why)}`}.`}
     ${full && place > 0 && ` A program that waits would be ${ordinal(place)} in the queue.`}
     ${full && place > 0 && html` <${When} feature=${feature} place=${place - 1} more=${seats} />`}${" "}
-    ${!(reason === "excluded" && NAMES_CONTACT.test(why.split("”: ")[1] ?? "")) && html`<${Help} feature=${feature} user=${user} full=${full} />`}
+    ${!NAMES_CONTACT.test(say) && html`<${Help} feature=${feature} user=${user} full=${full} />`}
   </p>`;
 }
 

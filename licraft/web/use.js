@@ -9,7 +9,7 @@ import { Chart } from "./use-chart.js";
 import { useReport } from "./use-report.js";
 import { Denials, Features } from "./use-tables.js";
 import { byUrgency, days, headline, isShort, nextYear, outlook } from "./use-words.js";
-import { count, dated, day, listed, sentence } from "./words.js";
+import { count, dated, day, listed } from "./words.js";
 
 const SPANS = { yesterday: "Yesterday", "7d": "7 days", "30d": "30 days", "12m": "12 months", "18m": "18 months" };
 /** More lines about the usage log would not fit on the sheet. */
@@ -142,10 +142,10 @@ function About({ sheet }) {
   const counted = new Date(sheet.time).toLocaleString("en-GB", form);
   const { notes } = sheet;
   const more = notes.length > NOTES ? notes.length - NOTES + 1 : 0;
-  const lines = more ? [...notes.slice(0, -more), `the log has ${more} more gaps`] : notes;
+  const lines = more ? [...notes.slice(0, -more), `The log has ${more} more gaps`] : notes;
   return html`<p><b>${days(sheet)}</b>, time zone ${sheet.zone}. Counted by ${sheet.server} on ${counted}.</p>
     <ul>
-      ${lines.map((line) => html`<li class="wait">${line.replace(/^(the|up) /, sentence)}.</li>`)}
+      ${lines.map((line) => html`<li class="wait">${line}.</li>`)}
     </ul>`;
 }
 

@@ -5,9 +5,11 @@ import re
 from datetime import UTC, datetime
 from typing import get_args
 
+import msgspec
 import pytest
 from support.processes import ServerPool, wait_for
 
+from licraft.monitoring.alerts import alert
 from licraft.pool_bodies import Topic
 from page.browser import missing
 from page.pages import FIELD, ODD, Pages, headline, press, serious_faults
@@ -20,22 +22,25 @@ from playwright.sync_api import expect
 pytestmark = pytest.mark.gate
 
 WAYS = [
-    ("servers", "gamma", "server gamma is down", "#/servers?of=gamma"),
-    ("files", "beta", "server beta: the audit cannot be written", "#/servers?of=beta"),
-    ("certificates", "beta", "server beta: its certificate has expired", "#/servers?of=beta"),
-    ("clocks", "alpha", "ahead of alpha's: `licraft license set-clock`", "Set the clock"),
-    ("clocks", "beta", "ahead of beta's: `licraft license set-clock`", "#/servers?of=beta"),
-    ("notices", "alpha", "server alpha: people are not told of trouble", "#/settings"),
-    ("licenses", "", "sim: licensed by several vendor keys", "Install or add"),
-    ("seats", "cad", "cad over by 2", "#/feature/cad"),
-    ("seats", "", "this pool goes on from its state", "#/log"),
-    ("policy", "", "policy 3, line 7: no effect", "#/policy?lines=7"),
-    ("full", "", "full for long: cad", "#/use"),
-    ("denials", "", "denials rise: cad", "#/?show=denied&sort=denied"),
-    ("overdraft", "", "overdraft in use: cad", "#/use"),
-    ("offline", "", "offline while others lack seats: cad", "#/?show=offline"),
+    ("server_down", "gamma", {}, "#/servers?of=gamma"),
+    ("audit_unwritable", "beta", {}, "#/servers?of=beta"),
+    ("certificate_expiry", "beta", {}, "#/servers?of=beta"),
+    ("client_ca_expiry", "", {}, None),
+    ("pool_clock_ahead", "alpha", {}, "Set the clock"),
+    ("pool_clock_behind", "alpha", {}, "#/servers?of=alpha"),
+    ("pool_clock_ahead", "beta", {}, "#/servers?of=beta"),
+    ("channel_failing", "webhook", {}, "#/settings"),
+    ("several_vendor_keys", "sim", {}, "Install or add"),
+    ("restore_pending", "", {}, None),
+    ("seats_over", "cad", {}, "#/feature/cad"),
+    ("pool_restored", "", {}, "#/log"),
+    ("policy_problem", "", {"line": 7}, "#/policy?lines=7"),
+    ("often_full", "", {}, "#/use"),
+    ("denials_rising", "", {}, "#/?show=denied&sort=denied"),
+    ("overdraft_used", "", {}, "#/use"),
+    ("offline_shortage", "", {}, "#/?show=offline"),
 ]
-"""Lines with their topic and subject, and the address or button that each leads to."""
+"""Alerts by code, subject and parameters, and the address or button that each leads to."""
 
 
 def answer_with(page, path, body):
@@ -43,16 +48,19 @@ def answer_with(page, path, body):
     page.route(f"**/v1/{path}", lambda route: route.fulfill(json=body))
 
 
-def test_a_line_of_each_topic_leads_to_its_place(look, pool):
-    assert {topic for topic, *_ in WAYS} == set(get_args(Topic))
-    concerns = [{"topic": topic, "about": about, "text": text} for topic, about, text, _ in WAYS]
-    told = {"concerns": concerns, "trouble": [line["text"] for line in concerns]}
+def test_an_alert_of_each_topic_leads_to_its_place_whatever_its_text(look, pool):
+    found = [
+        alert(code, f"message {number}", about, **params)
+        for number, (code, about, params, _) in enumerate(WAYS)
+    ]
+    assert {concern.topic for concern in found} == set(get_args(Topic))
+    told = {"concerns": msgspec.to_builtins(found), "trouble": [c.text for c in found]}
+    expected = [way for *_, way in WAYS if way]
     page = look()
     answer_with(page, "pool", pool.get("alpha", "/v1/pool").body | told)
     ways = page.locator(".trouble li :is(a, button)")
-    expect(ways).to_have_count(len(WAYS))
-    found = ways.evaluate_all("ways => ways.map(way => way.hash ?? way.textContent)")
-    assert found == [way for *_, way in WAYS]
+    expect(ways).to_have_count(len(expected))
+    assert ways.evaluate_all("ways => ways.map(way => way.hash ?? way.textContent)") == expected
     page.get_by_role("link", name="Open beta").first.click()
     expect(headline(page)).to_have_text("Server beta")
     expect(page.locator(".trouble li")).to_have_count(3)

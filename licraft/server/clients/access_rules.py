@@ -257,7 +257,8 @@ def _refusal(policy: Policy, feature: str, person: Person, at: datetime) -> Prob
         detail += f": {rule.say}"
     elif not opens and rule.who.everyone and (named := _meant(policy, feature, person)):
         detail += f"; line {named.line} allows `{named.people}`: did it mean {whom}?"
-    return Problem(403, Code.EXCLUDED, detail, opens=iso(opens.timestamp()) if opens else None)
+    opens_at = iso(opens.timestamp()) if opens else None
+    return Problem(403, Code.EXCLUDED, detail, opens=opens_at, say=rule.say or None)
 
 
 def _clock(opens: datetime, at: datetime, zone: tzinfo) -> str:

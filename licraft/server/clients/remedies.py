@@ -25,11 +25,9 @@ def remedy(request: CheckoutRequest, problem: Problem) -> str:
         case Code.NOT_LICENSED:
             return "a license code that counts now"
         case Code.EXCLUDED if problem.opens:
-            return (
-                "waiting until then, as `licraft exec --wait 12h` does, or another rule before it"
-            )
+            return "waiting until then, or another rule before it"
         case Code.EXCLUDED:
-            return "another rule before this one: `licraft policy show` has them"
+            return "another rule before this one"
         case Code.LIMIT_REACHED:
             return "a seat that somebody whom the rule counts gives back, or another policy"
         case Code.UNKNOWN_FEATURE:
