@@ -236,6 +236,7 @@ class ServerView(Struct, omit_defaults=True):
     allocated: int
     peer: str = ""
     heard: bool = True
+    healthy: bool = True
 
 
 class LicenseView(Struct):

@@ -88,6 +88,16 @@ groups:
             Somebody has waited for seats of {{ $labels.feature }} for {{ $value | humanizeDuration }}.
           description: licraft holders --feature {{ $labels.feature }} says who has them.
 
+      - alert: LicraftSlowDisk
+        expr: >-
+          rate(licraft_disk_sync_seconds_sum[2m]) / rate(licraft_disk_sync_seconds_count[2m]) > 0.25
+          or licraft_disk_sync_pending_seconds > 5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a sync.
+          description: licraft status names the disk. Fix it, or move data_dir to another one.
+
       - alert: LicraftTrouble
         expr: max without (instance, server) (licraft_trouble_lines) > 0
         for: 15m

@@ -163,6 +163,29 @@ tests:
               summary: The pool acme needs an administrator, not at once.
               description: licraft status says why, in the lines that begin with an exclamation mark.
 
+  - name: A slow disk and a hanging one, but not a fast one.
+    interval: 30s
+    input_series:
+      - {series: 'licraft_disk_sync_seconds_sum{instance="a:1"}', values: "0+20x20"}
+      - {series: 'licraft_disk_sync_seconds_count{instance="a:1"}', values: "0+10x20"}
+      - {series: 'licraft_disk_sync_seconds_sum{instance="b:1"}', values: "0+1x20"}
+      - {series: 'licraft_disk_sync_seconds_count{instance="b:1"}', values: "0+100x20"}
+      - {series: 'licraft_disk_sync_pending_seconds{instance="b:1"}', values: "0x20"}
+      - {series: 'licraft_disk_sync_pending_seconds{instance="c:1"}', values: "0+30x20"}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: LicraftSlowDisk, exp_alerts: []}
+      - eval_time: 5m
+        alertname: LicraftSlowDisk
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "a:1"}
+            exp_annotations:
+              summary: The disk of a:1 takes 2s for a sync.
+              description: licraft status names the disk. Fix it, or move data_dir to another one.
+          - exp_labels: {severity: warning, instance: "c:1"}
+            exp_annotations:
+              summary: The disk of c:1 takes 5m 0s for a sync.
+              description: licraft status names the disk. Fix it, or move data_dir to another one.
+
   - name: The figures have their FlexNet names too.
     interval: 1m
     input_series:

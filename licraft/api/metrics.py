@@ -20,6 +20,7 @@ from prometheus_client.metrics_core import (
 )
 
 from licraft import __version__
+from licraft.api.disk_metrics import disk_metrics
 from licraft.core.outcomes import Code
 from licraft.monitoring import alerts, legacy_alerts
 from licraft.server.license_server import LicenseServer
@@ -102,6 +103,7 @@ def _of_server(server: LicenseServer) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "licraft_log_index", "The last entry of the log that is applied here", status.applied_index
     )
+    yield from disk_metrics(status.syncs)
     yield from _of_alerts(server)
     # Programs may ask for any name: one that is in no license is no label.
     unknown = (n for (_, why), n in server.denials.counts.items() if why == Code.UNKNOWN_FEATURE)
@@ -149,7 +151,7 @@ def _of_pool(server: LicenseServer) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "licraft_pool_failures_tolerated",
         "How many more servers may fail before the pool stops granting seats",
-        max(0, sum(member.acts for member in voters) - majority),
+        max(0, sum(member.healthy for member in voters) - majority),
     )
 
 

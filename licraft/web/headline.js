@@ -26,8 +26,10 @@ export const isHeard = (server) =>
 /** `cad is full.`, `cad and sim are full.` */
 const say = (names, one, many) => `${listed(names)} ${names.length > 1 ? many : one}.`;
 
-/** How many more servers may fail. */
-const spare = (servers) => servers.filter(isUp).length - (Math.floor(servers.length / 2) + 1);
+const isHealthy = (server) => isUp(server) && server.healthy !== false;
+
+/** How many more servers may fail. Only healthy ones count. */
+const spare = (servers) => servers.filter(isHealthy).length - (Math.floor(servers.length / 2) + 1);
 
 /** Whether the others are a majority without a server. */
 export function mayEnd(name) {
@@ -90,7 +92,7 @@ function ofSeats() {
   const { concerns = [], trouble = [] } = pool.value;
   // Guests get no concerns, only a line of text if there is an alert.
   const hasAlert = concerns.length ? concerns.some(({ severity }) => severity !== "info") : trouble.length > 0;
-  const well = hasAlert ? "Every" : "All is well: every";
+  const well = hasAlert || !pool.value.servers.filter(counts).every(isHealthy) ? "Every" : "All is well: every";
   return { bad: "", rest: `${well} feature has free seats.` };
 }
 

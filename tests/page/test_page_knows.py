@@ -113,8 +113,8 @@ def test_without_a_majority_no_seat_is_promised(look, pool):
 @pytest.mark.parametrize(
     ("heard", "said"),
     [
-        (["alpha", "beta"], "The others are choosing one, and grant seats meanwhile."),
-        (["alpha"], "alpha hears no majority, and soon grants no seats."),
+        (["alpha", "beta"], "The servers are electing a leader, and still grant seats."),
+        (["alpha"], "No server leads the pool. alpha hears no majority, and soon grants no seats."),
     ],
 )
 def test_without_a_leader_the_page_says_whether_one_can_be_chosen(look, pool, heard, said):
@@ -123,7 +123,7 @@ def test_without_a_leader_the_page_says_whether_one_can_be_chosen(look, pool, he
     for server in told["servers"]:
         server["heard"] = server["name"] in heard
     page = look(before=lambda page: page.route("**/v1/pool", lambda to: to.fulfill(json=told)))
-    expect(headline(page)).to_have_text(f"No server leads the pool. {said}")
+    expect(headline(page)).to_have_text(said)
     expect(page.locator(".say")).to_contain_text(f"{len(heard)} of 3 servers heard.")
 
 

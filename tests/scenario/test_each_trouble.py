@@ -27,7 +27,10 @@ ODD = "epsilon"
 ASKED = "the server that is asked"
 CAUSES = {}
 NOT_TOLD = "notifications by ... are failing"
-ELSEWHERE = ("does not answer here", "is unreachable from", "old ca.crt", "refuses some recipients")
+ELSEWHERE = (
+    *("does not answer here", "is unreachable from", "old ca.crt", "refuses some recipients"),
+    *("has a slow disk", "is out of service"),
+)
 """Alerts that other files test."""
 
 

@@ -109,4 +109,6 @@ def headline(pool: PoolView, features: Sequence[FeatureView]) -> str:
     if count := len(alerts(pool)):
         things = "one thing" if count == 1 else f"{count} things"
         return f"It works, with {things} to look at: {figures}"
+    if unhealthy := [server.name for server in servers if not server.healthy]:
+        return f"{listed(unhealthy)} {'are' if len(unhealthy) > 1 else 'is'} not healthy: {figures}"
     return f"All well: {figures}, nobody waits"

@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from licraft.core.state import ServerState, ServerStatus
 from licraft.monitoring.alerts import alert
 from licraft.pool_bodies import Concern
@@ -60,14 +62,19 @@ class ServerAlerts:
             return self.own()
         if state not in ("starting", "no_quorum"):
             return None
+        status = self._here.status()
         known = self._here.state.voters or [member.name for member in self._here.config.members]
-        missing = some([name for name in known if name not in {me, *self._here.status().connected}])
+        absent = [name for name in known if name not in {me, *status.connected}]
+        is_heard = status.leader in status.connected or 2 * len(absent) < len(known)
+        if is_heard and self._lease.health.cause():
+            return None  # The leader reports that it is out of service.
+        missing = some(absent)
         text = f"server {me} grants no seats: it hears no majority of the pool"
         text += f", and misses {missing}" if missing else ""
         return alert("quorum_lost", text, me, missing=missing)
 
     def _own_state(self) -> tuple[str, str]:
-        """The code of this server's alert (empty if it is serving), and its state in words."""
+        """The code of this server's alert (empty if there is none), and its state in words."""
         match self._lease.state_name():
             case "serving":
                 return "", f"holds its lease for another {self._lease.lease_remaining_s():.1f} s"
@@ -75,6 +82,8 @@ class ServerAlerts:
                 left_s = self._lease.recovering_s()
                 predicate = f"grants nothing for another {left_s:.0f} s: its record was lost"
                 return "server_recovering", predicate
+            case "no_quorum" | "starting" if reason := self._lease.health.reason():
+                return "", f"is out of service because {reason}"  # See `health_alerts`.
             case "no_quorum":
                 predicate = "does not hold its lease: it hears no majority of the pool"
                 return "server_no_quorum", predicate
@@ -106,7 +115,9 @@ class ServerAlerts:
             seats = "its seats may be borrowed" if server.reclaimed else "its seats are kept for it"
             text = f"server {name} is down: {'; '.join([*reasons, seats])}"
             detail = "; ".join(reasons)
-            return alert("server_down", text, name, detail=detail, reclaimed=int(server.reclaimed))
+            found = alert("server_down", text, name, detail=detail, reclaimed=int(server.reclaimed))
+            is_running = name in self._here.status().connected
+            return replace(found, fix="") if is_running else found
         if name not in self._here.status().connected and self._has_no_quorum():
             # Without a quorum nobody can mark it down, so the replicated state is stale.
             detail = "; ".join(self._likely_reasons(name)) or "there is no connection to it"

@@ -105,13 +105,15 @@ class ToldTrouble:
         return b""
 
     def heard(self) -> Iterator[tuple[str, OwnTrouble]]:
-        """The trouble of each other server that is up."""
+        """The report of each other server that is up, or that is marked down but connected."""
+        connected = self._here.status().connected
         for server in self._here.state.servers.values():
-            if server.acts and server.name in self._heard:
+            half_alive = server.name in connected and server.votes
+            if (server.acts or half_alive) and server.name in self._heard:
                 yield server.name, self._heard[server.name]
 
     def state_of(self, server: str) -> Concern | None:
-        """The state that another server reports; None if it is serving or down."""
+        """The state that another server reports; None if it is serving or gone."""
         return next((told.state_alert for name, told in self.heard() if name == server), None)
 
     def last_of(self, server: str) -> OwnTrouble:

@@ -194,18 +194,19 @@ class Trouble:
 
     def _of_tokens(self) -> Iterator[Concern]:
         """Servers with different access tokens: some refuse clients that others accept."""
-        tokens = {name: told.tokens for name, told in self.told.heard()}
+        servers = self._here.state.servers
+        tokens = {name: told.tokens for name, told in self.told.heard() if servers[name].acts}
         tokens[self._here.name] = self._digest_of_tokens()
         alike: dict[str, list[str]] = {}
         for name in sorted(tokens):
             alike.setdefault(tokens[name], []).append(name)
         if len(alike) > 1:
-            groups, servers = " and ".join(map(some, alike.values())), ",".join(sorted(tokens))
+            groups, names = " and ".join(map(some, alike.values())), ",".join(sorted(tokens))
             text = (
                 f"{groups} have different access tokens: give all servers the same files, and"
                 " reload them"
             )
-            yield alert("tokens_differ", text, self._here.name, groups=groups, reported_by=servers)
+            yield alert("tokens_differ", text, self._here.name, groups=groups, reported_by=names)
 
     def _digest_of_tokens(self) -> str:
         """The same at all servers with the same tokens; nobody else can compare it with any."""

@@ -118,6 +118,7 @@ class Views:
                 allocated=sum(seats.allocations.get(server.name, 0) for seats in features),
                 peer=server.peer,
                 heard=server.name == self._here.name or server.name in status.connected,
+                healthy=server.healthy,
             )
             for server in state.servers.values()
         ]
