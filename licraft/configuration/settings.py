@@ -244,11 +244,6 @@ class Notify(Section):
             if isinstance(path, Path)
         }
 
-    def files(self) -> dict[str, Path]:
-        """All files that this section names, by their keys in the configuration."""
-        own = {f"notify.{key}": path for key, path in self if isinstance(path, Path)}
-        return self.secret_files() | own
-
 
 class Log(Section):
     """The format and the level of a server's log."""
