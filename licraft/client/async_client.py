@@ -33,7 +33,7 @@ from licraft.client.offline_calls import AsyncOfflineCalls
 from licraft.client.place import OnWaiting, place_told
 from licraft.client.proof import VendorKey, Verifier
 from licraft.client.seats import Hold, SeatView
-from licraft.client.servers import Routes, given_pool
+from licraft.client.servers import Routes, given_ca, given_pool
 from licraft.client.sharing import Sharing
 from licraft.client.tasks import end
 from licraft.client.teller import SAVING_S, Teller, apart, log, report, warn
@@ -88,8 +88,7 @@ class AsyncClient(AsyncOfflineCalls):
         self.info = client_info(user, host, app, project)
         self._clock = clock = SteadyClock(clock)
         servers, token = given_pool(urls, token)
-        if urls is None and verify is None:
-            verify = os.environ.get("LICRAFT_CA") or None
+        verify = given_ca(urls, verify)
         self._routes = Routes(servers)
         self._read_timeout_s = read_timeout_s
         self._close_timeout_s = close_timeout_s

@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec import Struct
 
 from licraft.client.clock import Clock
+from licraft.client.transport import Verify
 from licraft.errors import InvalidRequest
 from licraft.offline.folder import has_seats
 from licraft.values import MAX_URL_CHARS as MAX_URL_CHARS
@@ -62,6 +63,13 @@ def given_pool(
         if not urls and not has_seats():
             raise InvalidRequest("no server named: give its URL, or set LICRAFT_SERVERS")
     return given_urls(urls) if urls or not has_seats() else (), token
+
+
+def given_ca(urls: Iterable[str] | str | None, verify: Verify) -> Verify:
+    """The CA certificates to use; like LICRAFT_TOKEN, LICRAFT_CA goes with LICRAFT_SERVERS."""
+    if urls is None and verify is None:
+        return os.environ.get("LICRAFT_CA") or None
+    return verify
 
 
 def given_urls(urls: Iterable[str] | str) -> tuple[str, ...]:

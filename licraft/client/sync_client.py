@@ -38,7 +38,7 @@ from licraft.client.own_thread import OwnThread, Undo, Work, is_own_thread, runn
 from licraft.client.place import OnWaiting, place_told
 from licraft.client.proof import VendorKey
 from licraft.client.seats import Hold, SeatsView, SeatView
-from licraft.client.servers import given_pool
+from licraft.client.servers import given_ca, given_pool
 from licraft.client.teller import Call
 from licraft.client.transport import Verify
 from licraft.client.waiting import Waiting
@@ -145,7 +145,7 @@ class Client(OfflineCalls):
             user=user,
             host=host,
             app=app,
-            verify=verify,
+            verify=given_ca(urls, verify),
             connect_timeout_s=connect_timeout_s,
             read_timeout_s=read_timeout_s,
             close_timeout_s=close_timeout_s,
