@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
+from unicodedata import normalize
 
 from licraft.errors import TextError
 from licraft.people import bare
@@ -19,6 +20,7 @@ from licraft.yaml_text import Document, YamlFault, read_document
 _MAX_BYTES = 4 * 1024 * 1024
 _MAX_NOTES = 10
 _FORMS = "`user: group` or `group: ann, bob`"
+_WORD = re.compile(r"\w(?:[\w.-]*\w)?")
 _SELECTOR = re.compile(r"(?:host|address|project|app|display|group|without) |=|.*[*?]")
 """Members that a policy understands, and that are not the name of one user."""
 
@@ -46,6 +48,8 @@ class Groups:
         except YamlFault as fault:
             raise TextError(str(fault), str(path)) from None
         self._members: dict[str, _Membership] = {}
+        self._spellings: dict[str, str] = {}
+        """Group names ignore case, as in a policy; the first spelling is shown."""
         self._conflicts: dict[str, str] = {}
         """The warning for each name that is in two groups."""
         self._assigned: dict[str, str] = {}
@@ -62,6 +66,7 @@ class Groups:
 
     def _add(self, member: str, group: str, line: int) -> None:
         user = member.removeprefix("user ").lower()
+        group = self._spellings.setdefault(group.lower(), group)
         before = self._members.get(user)
         if before is not None and before.group != group:
             self._conflicts[user] = (
@@ -98,7 +103,7 @@ class Groups:
             for name in filter(_SELECTOR.match, line.values if line.is_list else ()):
                 yield f"line {line.number}: `{name}` is ignored: list users by their names"
             texts = [line.key, *line.values]
-            words = [*texts, *re.split(r"[\s;]+", " ".join(texts))]
+            words = [*texts, *_WORD.findall(normalize("NFKC", " ".join(texts)))]
             if user := next((word for word in words if word.lower() in ungrouped), ""):
                 yield (
                     f"line {line.number} mentions the user {user} but puts them in no group:"
