@@ -13,6 +13,8 @@ from typing import Protocol
 
 from licraft.boottime import boottime as boottime
 
+_FIRST_S, _LAST_S = -30_610_224_000, 253_402_300_799
+
 
 class Clock(Protocol):
     """The two clocks of a license server; tests give their own."""
@@ -34,5 +36,10 @@ class SystemClock:
 
 
 def iso(wall_s: float) -> str:
-    """Wall-clock seconds as `2026-11-21T12:00:00Z`."""
-    return datetime.fromtimestamp(wall_s, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")
+    """Wall-clock seconds as `2026-11-21T12:00:00Z`.
+
+    A time outside the years 1000 to 9999 is shown as the nearest one inside. Earlier releases have
+    stored such times, and one of them must not break a whole list.
+    """
+    shown_s = min(max(_FIRST_S, wall_s), _LAST_S)
+    return datetime.fromtimestamp(shown_s, timezone.utc).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -20,6 +20,8 @@ MAX_TEXT_BYTES = 64 * 1024
 """The default limit, for texts of a few lines: keys, tokens, certificates."""
 _SHORT = 16
 """A line with fewer characters, among longer ones, is taken for a heading."""
+_TITLE, _LONG = re.compile("(?i)token|admin|client|licraft|^#|:$"), 32
+"""So is a line like this, if it is shorter than a generated token and another line is not."""
 
 # The mark of UTF-32 begins with that of UTF-16.
 _MARKS = (
@@ -47,6 +49,13 @@ _PEM_LINE = re.compile(
     rf"{_DASH}{{2,5}}{_BLANK}?(BEGIN|END){_BLANK}([A-Z0-9 \u00a0]{{1,40}}?){_BLANK}?{_DASH}{{2,5}}"
 )
 _NOT_BASE64 = re.compile(r"[\s>|\u200b\ufeff\ufffd]+")
+_UNSAFE = {
+    **{code: 0x2400 + code for code in range(0x20)},  # Control Pictures, such as U+240A for LF
+    0x7F: 0x2421,
+    **dict.fromkeys((*range(0x80, 0xA0), *range(0x2028, 0x202F), *range(0x2066, 0x206A)), 0xFFFD),
+}
+"""Control characters, line separators and bidirectional overrides, with their visible forms."""
+_ENCODED_WORD = re.compile(r"=\?(?=[^?\s]+\?[BbQq]\?)")  # RFC 2047
 
 
 def read_text(path: Path, limit: int = MAX_TEXT_BYTES) -> str:
@@ -106,10 +115,17 @@ def tokens(text: str, name: str) -> list[str]:
 
 
 def headings(text: str, name: str) -> list[int]:
-    """The lines of tokens that are probably a heading: with spaces, or far shorter than another."""
+    """The lines of tokens that are probably a heading, a comment or an underline."""
     found = _tokens(text, name)
     longest = max(map(len, found.values()), default=0)
-    return [n for n, line in found.items() if " " in line or len(line) < _SHORT <= longest]
+    return [
+        number
+        for number, line in found.items()
+        if " " in line
+        or len(line) < _SHORT <= longest
+        or (len(line) < _LONG <= longest and _TITLE.search(line))
+        or (len(found) > 1 and not any(map(str.isalnum, line)))
+    ]
 
 
 def _tokens(text: str, name: str) -> dict[int, str]:
@@ -195,5 +211,16 @@ def _unquoted(text: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """A person's text as one line that any terminal or log can show."""
-    return " ".join("".join(c if c.isprintable() else " " for c in text).split())
+    """A person's text as one line that any terminal, log or mail header can show."""
+    return clean_name(" ".join("".join(c if c.isprintable() else " " for c in text).split()))
+
+
+def clean_name(name: str) -> str:
+    """A name without line breaks, escape sequences and encoded words; other names are unchanged.
+
+    Each such character is replaced by a visible one. So the length stays, and `ann` followed by a
+    line break does not become the user `ann`.
+    """
+    if not name.isprintable():
+        name = name.translate(_UNSAFE)
+    return _ENCODED_WORD.sub("=\ufffd", name) if "=?" in name else name

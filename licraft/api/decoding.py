@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar, cast
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -48,6 +48,12 @@ _AS_IN_FILES: dict[str, Callable[[object], object]] = {
 
 _THERE = tuple(f"`$.{name}`" for name in _AS_IN_FILES)
 
+_NAMES: Final = {
+    *("user", "host", "app", "project", "display", "feature", "features", "version", "search"),
+    *("checkout", "server", "contacts", "shown_as", "api", "peer"),
+}
+"""The fields and parameters in which callers name something; of a map, its keys."""
+
 _COLON: Final = 0x3A
 _OPENS: Final = 0x7B
 _CLOSES: Final = 0x7D
@@ -73,7 +79,36 @@ class BodyDecoder(Generic[T]):
         # msgspec takes the last of two equal names and does not tell.
         if body.count(b":") > 1 and (name := _repeated_name(body)) is not None:
             raise Fault(f"the name `{name[:_MAX_FIELD]}` occurs twice", name[:_MAX_FIELD])
+        # Only such a body can have a name to clean. Most do not, and checkouts must be fast.
+        if b"\\" in body or not body.isascii() or b"\x7f" in body or b"=?" in body:
+            return cast(T, _with_clean_names(value))
         return value
+
+
+def _with_clean_names(value: Any) -> Any:
+    """A request whose `_NAMES` can go on to logs, events and commands."""
+    if not isinstance(value, msgspec.Struct):
+        return value
+    changes: dict[str, Any] = {}
+    for name in value.__struct_fields__:
+        given = cleaned = getattr(value, name)
+        if isinstance(given, msgspec.Struct):
+            cleaned = _with_clean_names(given)
+        elif name in _NAMES and isinstance(given, str):
+            cleaned = texts.clean_name(given)
+        elif name in _NAMES and isinstance(given, dict):
+            cleaned = {texts.clean_name(key): each for key, each in given.items()}
+        if cleaned != given:
+            changes[name] = cleaned
+    return msgspec.structs.replace(value, **changes) if changes else value
+
+
+def clean_parameters(parameters: dict[str, str]) -> dict[str, str]:
+    """The parameters of a path and a query, with their names cleaned like those in a body."""
+    return {
+        name: texts.clean_name(value) if name in _NAMES or name in ("name", "id") else value
+        for name, value in parameters.items()
+    }
 
 
 def _written_out(body: bytes) -> bytes:

@@ -14,6 +14,7 @@ from licraft.api.decoding import (
     BodyDecoder,
     Fault,
     check_parameter,
+    clean_parameters,
     decode_license,
     parse_query,
 )
@@ -66,6 +67,8 @@ class Endpoint:
 
         Cancel it when the call is over.
         """
+        if self.call.name == "reload_server":  # It may withdraw the very token that asked for it.
+            return asyncio.get_running_loop().create_future()
         return self._access.when_refused(
             self.call.access, authorization, self._cut_short, self._also
         )
@@ -78,10 +81,10 @@ class Endpoint:
         return problem_reply(refused)
 
     def note_requester(self, authorization: bytes | None, user: bytes, address: str) -> None:
-        """Note who asks for a change, for the audit, in the context of the request."""
+        """Note the caller in the context of the request: for the audit, and for what it may see."""
         if self.call.access is Access.ADMIN:
             REQUESTER.set(self._access.requester(authorization, user, address))
-        elif self.call.access is Access.OPEN:
+        elif self.call.access is Access.OPEN or self.call.method == "GET":
             ME.set(self._access.me(authorization))
 
     def answer(
@@ -115,7 +118,7 @@ class Endpoint:
         for parameter in known:
             if parameter.name in given:
                 check_parameter(parameter.name, given[parameter.name], parameter.kind)
-        return given
+        return clean_parameters(given)
 
     async def _answer_later(self, result: Awaitable[Any]) -> Reply:
         try:

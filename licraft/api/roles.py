@@ -22,4 +22,4 @@ class Also(Enum):
 
 
 ME: ContextVar[Me | Problem | None] = ContextVar("licraft_me", default=None)
-"""The caller of a call that needs no token, or why its token is not valid."""
+"""The caller of a GET that does not need the admin token, or why its token is not valid."""

@@ -27,6 +27,7 @@ from licraft.api.protocol import Connection, ConnectionLimits, SharedState
 from licraft.api.proxies import Network
 from licraft.machine.certificates import certificates_in, last_end_s, load_pair, read_pem
 from licraft.machine.listening import listen
+from licraft.machine.tasks import log_failure
 from licraft.machine.timers import until_next
 from licraft.server.administration.administrators import Admitted
 from licraft.server.license_server import LicenseServer
@@ -100,7 +101,7 @@ class ApiServer:
         self._shared.set_date(formatdate(usegmt=True).encode("ascii"))
         self._listening = await listen("api.listen", self._host, self._wanted_port, _BACKLOG)
         await self._accept()
-        self._sweeper = asyncio.create_task(self._sweep())
+        self._sweeper = log_failure(asyncio.create_task(self._sweep()))
 
     async def share(self, host: str, port: int) -> None:
         """Accept connections also at a port that other processes listen on; raises as `start`."""

@@ -43,6 +43,8 @@ class _Moment(click.DateTime):
             )
         if found.year == 1900:
             found = _next(found)
+        if not 1970 < found.year < 9000:
+            self.fail(f"{value!r}: expected a time to come, before the year 9000", param, ctx)
         # When clocks are put forward, an hour is missing: its times are those of the next one.
         # `timestamp` reads them so in every Python version; `astimezone` differs between versions.
         return datetime.fromtimestamp(found.timestamp())

@@ -8,7 +8,7 @@ from msgspec import Meta, Struct
 
 READS, ADMINISTERS = "reads", "administers"
 
-AdministratorName = Annotated[str, Meta(max_length=64, pattern=r"^[^\s/().][^\s/()]*$(?!\n)")]
+AdministratorName = Annotated[str, Meta(max_length=1024)]
 _Role = Annotated[str, Meta(pattern=r"^(reads|administers)$(?!\n)")]
 
 

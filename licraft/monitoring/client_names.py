@@ -12,6 +12,7 @@ from hashlib import blake2b
 
 from msgspec.structs import replace
 
+from licraft.texts import clean_name
 from licraft.wire import ClientInfo
 
 UNNAMED = "\n"
@@ -37,9 +38,12 @@ def is_name(id: str) -> bool:
 
 
 def shown(client: tuple[str, str, str, int, str]) -> ClientInfo:
-    """A client, given by its id, user, host, process id and program, as people see it."""
+    """A client, given by its id, user, host, process id and program, as people see it.
+
+    Requests are cleaned when they are decoded, but an earlier release may have stored these names.
+    """
     id, user, host, pid, app = client
-    return ClientInfo(shown_id(id), user, host, pid, app)
+    return ClientInfo(shown_id(id), clean_name(user), clean_name(host), pid, clean_name(app))
 
 
 def shown_info(client: ClientInfo) -> ClientInfo:

@@ -34,6 +34,7 @@ from licraft.machine.certificates import (
     refusal,
 )
 from licraft.machine.look_ups import Names
+from licraft.machine.tasks import log_failure
 from licraft.machine.timers import until_next
 from licraft.replication.address_book import AddressBook, split_address
 from licraft.replication.engine import MAX_QUESTION_BYTES, AskHandler, MemberList
@@ -179,7 +180,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             await self._listener.open(host, port)
         loop = asyncio.get_running_loop()
         watches = self._watch(), self._check_if_alone(), self._look_at_silent()
-        self._watching = [loop.create_task(watch) for watch in watches]
+        self._watching = [log_failure(loop.create_task(watch)) for watch in watches]
         self._started = True
         self._follow_addresses()
 
@@ -200,7 +201,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
             for connection in self._connections.values():
                 self._outdated[connection] = withdrawn or self._outdated.get(connection, False)
             if self._renewing is None or self._renewing.done():
-                self._renewing = asyncio.get_running_loop().create_task(self._connect_anew())
+                self._renewing = log_failure(asyncio.create_task(self._connect_anew()))
         self._listener.tls, self._dialing = accepting, dialing
         self._certificate, self._authorities = certificate, authorities
         self._certificate_ends_s, self.authority_ends_s = ends_s
@@ -281,7 +282,7 @@ class PeerTransport(Transport):  # type: ignore[misc]  # PySyncObj has no types
         for name in sorted(others - self._nodes.keys()):
             self._nodes[name] = Node(name)
             if name < self.server:
-                dial = asyncio.get_running_loop().create_task(self._keep_dialing(name))
+                dial = log_failure(asyncio.create_task(self._keep_dialing(name)))
                 self._dials[name] = dial
         for name, connection in list(self._connections.items()):
             # The pool may have been formed since the hello.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import secrets
+import shlex
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
@@ -19,7 +20,12 @@ from licraft.monitoring.administrators import (
 )
 from licraft.server.administration.changes import Changes
 from licraft.server.log.here import Here
+from licraft.texts import clean_name, composed
 from licraft.wire import Problem
+
+_MAX_NAME_CHARS = 64
+_SPACES_SINCE = 4
+"""Servers of earlier state versions could not remove a name with spaces."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,25 +69,59 @@ class Administrators:
 
     async def add(self, request: AdministratorRequest) -> AdministratorToken | Problem:
         """Make a token for a person."""
-        name, token = request.name, secrets.token_hex(32)
-        if not name.isprintable():
-            return Problem(400, Code.INVALID_REQUEST, "it has invisible letters", field="name")
+        name, token = composed(request.name).strip(), secrets.token_hex(32)
+        if problem := self._problem_with(name):
+            return Problem(400, Code.INVALID_REQUEST, problem, field="name")
+        if known := self._spellings_of(name):
+            return _has_token(known[0])
         sha256 = hashlib.sha256(token.encode()).hexdigest()
         outcome = await self._changes.commit(AddAdministrator(name, request.role, sha256))
         if isinstance(outcome, Problem):
             return outcome
         if outcome.effect is Effect.DONE:
             return AdministratorToken(name, request.role, token)
-        detail = f"{name} has a token: for another one, `licraft admin remove {name}` comes first"
         if outcome.code == Code.LIMIT_REACHED:
             detail = f"a pool has at most {MAX_ADMINISTRATORS} administrators"
-        return Problem(409, Code.INVALID_REQUEST, detail)
+            return Problem(409, Code.INVALID_REQUEST, detail)
+        return _has_token(name)
 
     async def remove(self, name: str) -> Problem | None:
-        """Withdraw a person's token; None when that is done."""
-        outcome = await self._changes.commit(RemoveAdministrator(name))
-        if isinstance(outcome, Problem):
-            return outcome
-        if outcome.effect is not Effect.DONE:
-            return Problem(404, Code.NOT_FOUND, f"{name} has no token of this pool")
-        return None
+        """Withdraw a person's token, however the name is capitalized; None when that is done."""
+        removed = False
+        # An earlier release may have given `erika` and `Erika` a token each.
+        for spelling in self._spellings_of(name) or [name]:
+            outcome = await self._changes.commit(RemoveAdministrator(spelling))
+            if isinstance(outcome, Problem):
+                return outcome
+            removed |= outcome.effect is Effect.DONE
+        return (
+            None if removed else Problem(404, Code.NOT_FOUND, f"{name} has no token of this pool")
+        )
+
+    def _spellings_of(self, name: str) -> list[str]:
+        """The administrators whose names differ from this one at most in capital letters."""
+        folded = _fold(name)
+        return [known for known in self._here.state.administrators if _fold(known) == folded]
+
+    def _problem_with(self, name: str) -> str:
+        """Why a name cannot stand in a URL and in the audit log; empty if it can."""
+        if not 0 < len(name) <= _MAX_NAME_CHARS:
+            return f"a name has 1 to {_MAX_NAME_CHARS} characters"
+        if not name.isprintable() or name != clean_name(name):
+            return "a name cannot have line breaks, invisible characters or encoded words"
+        if name.startswith(".") or any(character in name for character in "/()"):
+            return "a name cannot have a slash or parentheses, or begin with a period"
+        if " " in name and self._here.state.version < _SPACES_SINCE:
+            return "a name cannot have spaces until all servers are upgraded"
+        return ""
+
+
+def _fold(name: str) -> str:
+    return " ".join(composed(name).casefold().split())
+
+
+def _has_token(name: str) -> Problem:
+    remove = f"licraft admin remove {shlex.quote(name)}"
+    return Problem(
+        409, Code.INVALID_REQUEST, f"{name} has a token: for another one, `{remove}` comes first"
+    )

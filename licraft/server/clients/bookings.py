@@ -10,7 +10,7 @@ seats, before all others who wait.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -30,6 +30,7 @@ from licraft.core.outcomes import Code, Effect, Outcome
 from licraft.core.record import Checkout
 from licraft.core.site_commands import ChangeBooking, EndBooking, KeepBooking, PlanBooking
 from licraft.core.state import PoolState
+from licraft.machine.tasks import log_failure
 from licraft.monitoring.client_names import shown
 from licraft.monitoring.events import EventKind
 from licraft.people import same_user
@@ -41,10 +42,13 @@ from licraft.server.log.requester import audited
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.token_fields import ClientFields, fields_of
 from licraft.server.seats.transfer import transfer
+from licraft.texts import clean_name
 from licraft.wire import CheckoutsRequest, ClientInfo, Problem
 
 _COMMIT_S = 5.0
 _LOOK_EACH_S = 1.0
+_TOO_LATE_S = 221_845_392_000
+"""9000-01-01. With its length, a later booking could end in a year that no date can show."""
 _AGAIN_S = 30.0
 """When a planned booking is tried again that was refused for another reason than lack of seats."""
 
@@ -87,6 +91,8 @@ class Bookings:
             from_s = 0 if request.begins is None else _seconds(request.begins)
         except ValueError:
             return 400, _no_time(request.begins, "from")
+        if request.begins is not None and from_s <= 0:  # 0 would stand for "now".
+            return 400, self._is_over("from")
         if (known := await self._known(request, client, from_s)) is not None:
             return known
         wish = CheckoutsRequest(
@@ -109,11 +115,11 @@ class Bookings:
         job, booking = request.id, self._state.bookings.get(request.id)
         if booking is None:
             return None
-        is_own = same_user(client[1], booking.client[1])
+        is_own = same_user(client[1], _user_of(booking))
         if is_own and (request.features, from_s) == (booking.features, booking.from_s):
             until_s = booking.until_s - booking.lasts_s + round(request.seconds)
             return await self._changed(job, booking, {}, until_s, request)
-        whose = "" if is_own else f" for {booking.client[1] or 'nobody'}"
+        whose = "" if is_own else f" for {_user_of(booking) or 'nobody'}"
         detail = f"job {job} has booked something else{whose}: end that first"
         detail += ", or change it" if is_own and from_s == booking.from_s else ""
         return 400, Problem(400, Code.INVALID_REQUEST, detail, field="id")
@@ -124,6 +130,9 @@ class Bookings:
         """Note a booking that begins later."""
         if from_s <= self._state.time_s:
             return self._is_over("from")
+        if from_s >= _TOO_LATE_S:
+            detail = "this time is too far ahead: a booking must begin before the year 9000"
+            return Problem(400, Code.INVALID_REQUEST, detail, field="from")
         refusal = self._several.refusal(wish, from_s)
         if refusal is not None:
             return refusal
@@ -190,8 +199,8 @@ class Bookings:
         booking, user = self._state.bookings.get(job), fields_of(request.client)[1]
         if booking is None:
             return 404, Problem(404, Code.NOT_FOUND, f"job {job} has booked nothing")
-        if not same_user(user, booking.client[1]):
-            whose = booking.client[1] or "nobody"
+        if not same_user(user, _user_of(booking)):
+            whose = _user_of(booking) or "nobody"
             detail = f"the booking of job {job} is for {whose}, not for {user or 'nobody'}"
             return 403, Problem(403, Code.NOT_AUTHORIZED, detail)
         try:
@@ -225,8 +234,14 @@ class Bookings:
             detail = f"nothing would be left of the booking of job {job}: end it"
             return Problem(400, Code.INVALID_REQUEST, detail, field="features")
         begins_s = max(self._state.time_s, booking.from_s)
-        if until_s is not None and not begins_s < until_s <= begins_s + MAX_TIME_S:
+        if until_s is not None and until_s <= self._state.time_s:
             return self._is_over("until")
+        if until_s is not None and not begins_s < until_s <= begins_s + MAX_TIME_S:
+            detail = f"expected a time after {iso(begins_s)}, and at most 366 days later"
+            return Problem(400, Code.INVALID_REQUEST, detail, field="until")
+        if begins_s >= _TOO_LATE_S:  # An earlier release has accepted it.
+            detail = f"the booking of job {job} begins too far ahead: end it, and book again"
+            return Problem(400, Code.INVALID_REQUEST, detail, field="id")
         for feature in booking.features:
             used, left = self._used(job, feature), features.get(feature, 0)
             if used > left:
@@ -269,8 +284,8 @@ class Bookings:
         """Free a job's booked seats, for its user; None when that is done, or was before."""
         client = fields_of(request.client)
         booking = self._state.bookings.get(job)
-        if booking is not None and not same_user(client[1], booking.client[1]):
-            whose = booking.client[1] or "nobody"
+        if booking is not None and not same_user(client[1], _user_of(booking)):
+            whose = _user_of(booking) or "nobody"
             detail = f"the booking of job {job} is for {whose}: this needs the admin token"
             return Problem(403, Code.NOT_AUTHORIZED, detail)
         return await self.end(job)
@@ -307,7 +322,7 @@ class Bookings:
             self._beginning.pop(plan).cancel()
         for plan in due.keys() - self._beginning.keys():
             begin = self._begin(plan[0], due[plan])
-            self._beginning[plan] = asyncio.get_running_loop().create_task(begin)
+            self._beginning[plan] = log_failure(asyncio.create_task(begin))
 
     def close(self) -> None:
         """Begin nothing more: this server stops."""
@@ -331,8 +346,12 @@ class Bookings:
 
     def listed(self) -> BookingList:
         """All bookings, the first to end first."""
-        found = [self._view(job, booking) for job, booking in self._state.bookings.items()]
-        return BookingList(sorted(found, key=lambda view: (view.until, view.id)))
+        return BookingList(list(self.rows()))
+
+    def rows(self) -> Iterator[BookingView]:
+        """The same, each made when it is asked for: there may be 100,000."""
+        found = sorted(self._state.bookings.items(), key=lambda item: (item[1].until_s, item[0]))
+        return (self._view(job, booking) for job, booking in found)
 
     def _view(self, job: str, booking: Booking) -> BookingView:
         due = booking.from_s <= self._state.time_s
@@ -349,6 +368,11 @@ class Bookings:
         """The booked seats that steps of a job have."""
         part = self._state.kept.get(booked_id(job, feature))
         return part.count - part.idle if part else 0
+
+
+def _user_of(booking: Booking) -> str:
+    """The user of a booking; an earlier release has stored the name as it was sent."""
+    return clean_name(booking.client[1])
 
 
 def _no_time(text: str | None, field: str) -> Problem:

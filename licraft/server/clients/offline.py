@@ -10,7 +10,7 @@ import asyncio
 import hashlib
 import hmac
 from base64 import b32encode
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 from licraft.clock import iso
@@ -43,6 +43,7 @@ from licraft.server.log.pool_key import seed
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.token_fields import fields_of
 from licraft.server.seats.transfer import transfer
+from licraft.texts import clean_name
 from licraft.values import shown_duration
 from licraft.wire import CheckoutRequest, ClientInfo, Problem
 
@@ -168,7 +169,7 @@ class OfflineSeats:
         Everybody may read its id, its feature and its user, but not the traits of its machine.
         """
         user = fields_of(request.client)[1]
-        same = known.purpose, known.feature, known.count, known.client[1]
+        same = known.purpose, known.feature, known.count, clean_name(known.client[1])
         asked = KeptFor.OFFLINE, request.feature, request.count, user
         if same != asked or not self._is_machine(known, request.machine):
             return 400, Problem(400, Code.INVALID_REQUEST, "another request used this id")
@@ -223,8 +224,14 @@ class OfflineSeats:
         return self._state.kept.get(id)
 
     def listed(self) -> OfflineList:
-        """All seats that are used offline."""
-        found = [
+        """All seats that are used offline, the first to end first."""
+        return OfflineList(list(self.rows()))
+
+    def rows(self) -> Iterator[OfflineView]:
+        """The same, each made when it is asked for: there may be 100,000."""
+        found = [item for item in self._state.kept.items() if item[1].purpose is KeptFor.OFFLINE]
+        found.sort(key=lambda item: item[1].until_s)
+        return (
             OfflineView(
                 id,
                 kept.feature,
@@ -234,10 +241,8 @@ class OfflineSeats:
                 kept.written_off,
                 iso(kept.since_s),
             )
-            for id, kept in self._state.kept.items()
-            if kept.purpose is KeptFor.OFFLINE
-        ]
-        return OfflineList(sorted(found, key=lambda view: view.until))
+            for id, kept in found
+        )
 
     # -- the machine ------------------------------------------------------------------------
 

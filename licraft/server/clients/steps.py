@@ -24,6 +24,7 @@ from licraft.server.seats.grants import Grants
 from licraft.server.seats.owners import same_request
 from licraft.server.seats.token_fields import ClientFields
 from licraft.server.seats.transfer import commit
+from licraft.texts import clean_name
 from licraft.wire import CheckoutRequest, Problem
 
 _COMMIT_S = 5.0
@@ -67,7 +68,7 @@ class Steps:
             return Way(Does.REPEATS, known)
         if known is not None:
             return self._answers.used_id()
-        seats, user = state.table.features.get(feature), state.bookings[job].client[1]
+        seats, user = state.table.features.get(feature), clean_name(state.bookings[job].client[1])
         if seats is None:
             return self._answers.unknown(feature, state)
         if not same_user(user, client[1]):

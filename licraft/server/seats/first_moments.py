@@ -12,6 +12,7 @@ from collections import OrderedDict
 from datetime import datetime
 
 from licraft.core.state import PoolState
+from licraft.machine.tasks import log_failure
 from licraft.monitoring.events import EventKind
 from licraft.replication.engine import EngineStatus
 from licraft.server.events.stream import Events, Told
@@ -39,7 +40,7 @@ class FirstMoments:
         for name in sorted(status.connected - self._met):
             self._met.add(name)
             if state.license.sequence:
-                self._asking.append(asyncio.create_task(self._learn(name, reports)))
+                self._asking.append(log_failure(asyncio.create_task(self._learn(name, reports))))
 
     def close(self) -> None:
         """Stop asking."""
