@@ -47,6 +47,9 @@ class EventKind(str, Enum):
     ADMINISTRATION = "administration"
     TROUBLE = "trouble"
     """A trouble has lasted for a while, or is over: then `reason` is `over`."""
+    SUMMED = "summed"
+    """Only in the usage log: `times` brief checkouts of a looping program, held for `seconds` in
+    all. At each grant, `place` fewer seats were in use than at the event's `time`."""
     MISSED = "missed"
     """There were more events than are kept: `count` are missing here."""
     OTHER = "other"

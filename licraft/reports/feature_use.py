@@ -73,6 +73,20 @@ class Demand:
         return [seats[bisect_left(served, -(-served[-1] * part // 100))] for part in percents]
 
 
+@dataclass(slots=True)
+class Summed:
+    """Brief checkouts that the log has only as a sum; other checkouts give the peaks around them.
+
+    Each had `count` seats. At its grant, `below` fewer seats were wanted than at the time `at`.
+    """
+
+    at: int
+    times: int
+    count: int
+    held_ms: int
+    below: int
+
+
 class FeatureUse:
     """The use of one feature in a period; times are milliseconds since its beginning."""
 
@@ -87,6 +101,9 @@ class FeatureUse:
         self._kept = _moves()
         """The moves up of seats that nobody has asked for: they linger between two programs."""
         self._lengths = array("q")
+        self._summed = defaultdict[int, list[Summed]](list)
+        """By chunk."""
+        self._summed_requests = 0
         self.spells: list[Spell] = []
         """The denials because there were too few seats."""
         self.waited = 0
@@ -110,7 +127,7 @@ class FeatureUse:
     @property
     def requests(self) -> int:
         """The requests that were granted."""
-        return len(self._lengths)
+        return len(self._lengths) + self._summed_requests
 
     def hold(self, asked: int, start: int, end: int, count: int) -> None:
         """Count seats that were asked for, granted and given back at these times.
@@ -134,6 +151,12 @@ class FeatureUse:
         _add(moves, max(start, 0), count)
         _add(self._moves, min(end, self._length_ms), -count)
 
+    def hold_summed(self, summed: Summed) -> None:
+        """Count the checkouts of a loop."""
+        if 0 <= summed.at < self._length_ms:
+            self._summed[summed.at // _CHUNK_MS].append(summed)
+            self._summed_requests += summed.times
+
     def add(self, other: FeatureUse) -> None:
         """Count another one's use as well, before the levels are found."""
         for mine, its in (
@@ -144,6 +167,9 @@ class FeatureUse:
         ):
             for chunk, moves in its.items():
                 mine[chunk] += moves
+        for chunk, summed in other._summed.items():
+            self._summed[chunk] += summed
+        self._summed_requests += other._summed_requests
         self._lengths += other._lengths
         self.spells += other.spells
         self.waited += other.waited
@@ -175,8 +201,9 @@ class FeatureUse:
     def usual_ms(self) -> int:
         """For how long seats of this feature are held: the median, in whole seconds."""
         lengths: Counter[int] = Counter(map(floordiv, self._lengths, repeat(1000)))
-        half = (len(self._lengths) + 1) // 2
-        for seconds in sorted(lengths):
+        lengths[0] += self._summed_requests  # Each took less than a second.
+        half = (self.requests + 1) // 2
+        for seconds in sorted(+lengths):
             half -= lengths[seconds]
             if half <= 0:
                 return seconds * 1000
@@ -199,7 +226,7 @@ class FeatureUse:
         if months:
             self._want_denied()
         used = wanted = 0
-        chunks = {*self._moves, *self._served, *self._wishes, *self._kept}
+        chunks = {*self._moves, *self._served, *self._wishes, *self._kept, *self._summed}
         for chunk in range(min(chunks, default=0), max(chunks, default=-1) + 1):
             if not used and not wanted and chunk not in chunks:
                 continue
@@ -207,6 +234,8 @@ class FeatureUse:
             served = self._served.pop(chunk, ())
             wishes = self._wishes.pop(chunk, ())
             kept = self._kept.pop(chunk, ())
+            summed = self._summed.pop(chunk, ())
+            self.seat_ms += sum(each.count * each.held_ms for each in summed)
             moves = sorted([*common, *served, *kept])
             changes = [(move & _CHANGE) - _ZERO for move in moves]
             levels = list(accumulate(changes, initial=used))
@@ -222,6 +251,7 @@ class FeatureUse:
                     wishful = levels
                 self._count_demand(chunk, months, moves, changes, wishful)
                 self._forget(kept, months, moves, wishful)
+                self._count_summed(summed, months, moves, wishful)
                 wanted = wishful[-1]
             else:
                 # All seats are given back within the period.
@@ -298,6 +328,18 @@ class FeatureUse:
             month = self.months[bisect_right(months, move >> _TIME) - 1]
             month.requests[levels[bisect_left(moves, move) + alike[move] + 1]] -= 1
             alike[move] += 1
+
+    def _count_summed(
+        self, summed: Iterable[Summed], months: Sequence[int], moves: list[int], levels: list[int]
+    ) -> None:
+        """Add loops to their hours and months; `levels` has one more than there are `moves`."""
+        for each in summed:
+            hour = self.hours.setdefault(each.at // HOUR_MS, Hour(0, each.count, 0))
+            hour.seat_ms += each.count * each.held_ms
+            hour.grants += each.times
+            level = levels[bisect_left(moves, (each.at + 1) << _TIME)] - each.below
+            month = self.months[bisect_right(months, each.at) - 1]
+            month.requests[max(each.count, level)] += each.times
 
     def _want_denied(self) -> None:
         """Have denied requests want seats for the usual time, or until the asker got some.

@@ -40,6 +40,7 @@ class Line(Struct, gc=False):
     text: str = ""
     help: str = ""
     seconds: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
+    place: Annotated[int, Meta(ge=0)] = 0
     times: Annotated[int, Meta(ge=1)] = 1
     licensed: dict[str, SeatChange] | None = None
     asker: str = ""

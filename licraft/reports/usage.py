@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from licraft.monitoring.events import LINGERING
 from licraft.people import common_part
 from licraft.reports.calendar import Calendar, Period, share_of
-from licraft.reports.feature_use import FeatureUse, Spell
+from licraft.reports.feature_use import FeatureUse, Spell, Summed
 from licraft.reports.licensed import LicensedSeats
 from licraft.reports.log_lines import Holder, Line
 from licraft.reports.results import Share, UsageReport
@@ -110,6 +110,8 @@ class Usage:
                 else:
                     start = end - int(line.seconds * 1000)
                     self._hold(line, start, start, end)
+            elif line.kind == "summed":
+                self._hold_summed(line)
             else:
                 self._follow_rare(line, self._ms(line.time))
         return line.time if line else None
@@ -248,6 +250,13 @@ class Usage:
                 use.linger(start, end, grant.count)
             else:
                 use.hold(asked, start, end, grant.count)
+
+    def _hold_summed(self, line: Line) -> None:
+        held_ms = round(line.seconds * 1000)
+        summed = Summed(self._ms(line.time), line.times, line.count, held_ms, line.place)
+        self._use(line.feature).hold_summed(summed)
+        if self._name_of is not None:
+            self._share(line).hold_summed(summed)
 
     def _end_missed(self) -> None:
         """Count the checkouts whose end was missed: for the usual time."""

@@ -16,8 +16,12 @@ from pathlib import Path
 
 import msgspec
 
+from licraft.machine.tasks import log_failure
+from licraft.monitoring.alerts import alert
 from licraft.monitoring.client_names import is_name, shown_info
 from licraft.monitoring.events import EventKind, PoolEvent
+from licraft.pool_bodies import Concern
+from licraft.server.events.loops import Loops
 from licraft.server.events.nameless import Nameless
 from licraft.server.events.stream import Events, Told
 from licraft.server.events.usage_files import UsageFiles, between
@@ -64,12 +68,17 @@ class UsageLog:
         self._files = UsageFiles(folder, daily=keep_s is not None)
         self._recalled: set[str] = set()
         """The ids of the events that the stream began with: other servers may tell them again."""
+        self._fault: Concern | None = None
+        self._summed: dict[str, int] = {}
+        """The number of the last event that the recalled sums stand for, by a server's start."""
         self._recall()
+        self._loops = Loops()
+        self._unwritten: list[PoolEvent] = []
+        """The events of a write that has failed."""
         self._number = events.count
         """The number of the last event that is written."""
         self._writing: asyncio.Task[None] | None = None
         self._due_s = 0.0
-        self._fault = ""
         self.lacks_room = False
         """Whether the log is not written because the disk is nearly full."""
         self._readers = asyncio.Semaphore(MAX_READERS)
@@ -77,7 +86,12 @@ class UsageLog:
 
     @property
     def trouble(self) -> list[str]:
-        """The faults of the log, in lines for administrators."""
+        """The problems of the log, as notes for a report."""
+        return [each.text for each in self.alerts]
+
+    @property
+    def alerts(self) -> list[Concern]:
+        """The alerts about the log."""
         return [self._fault] if self._fault else []
 
     def tick(self) -> None:
@@ -87,14 +101,14 @@ class UsageLog:
         loop = asyncio.get_running_loop()
         if self._keep_s is not None and (today := self._today()) > self._thinned:
             self._thinned = today
-            self._writing = loop.create_task(self._thin(today - timedelta(seconds=self._keep_s)))
+            self._writing = log_failure(loop.create_task(self._thin(today, self._keep_s)))
             return
         news = self._events.count - self._number
-        if not news:
+        if not (news or self._unwritten or self._loops.pending):
             return
         if loop.time() >= self._due_s or (news > MANY and not self._fault):
             self._due_s = loop.time() + PAUSE_S
-            self._writing = loop.create_task(self._write())
+            self._writing = log_failure(loop.create_task(self._write()))
 
     def _listen(self, told: Told) -> None:
         """Write soon that a client begins to wait: after a restart `Waits` needs to know it."""
@@ -105,13 +119,21 @@ class UsageLog:
         """Write the remaining events."""
         if self._writing is not None:
             await asyncio.wait([self._writing])
-        await self._write()
+        if self._unwritten:
+            await self._write()
+        await self._write(flush=True)
 
     async def read(self, begin: str, end: str) -> AsyncIterator[bytes]:
         """The lines of the events from one time to another, in batches.
 
         An empty time is no bound. Further readers wait until one of the first is done.
         """
+        # Include the latest events. After a failed write, the retry keeps its own schedule.
+        if self._writing is not None:
+            await asyncio.wait([self._writing])
+        if self._writing is None and not self._fault:
+            self._writing = log_failure(asyncio.create_task(self._write(flush=True)))
+            await asyncio.wait([self._writing])
         async with self._readers:
             batches = between(self._folder, begin, end)
             while (batch := await asyncio.to_thread(next, batches, None)) is not None:
@@ -133,41 +155,50 @@ class UsageLog:
 
         return append
 
-    async def _write(self) -> None:
+    async def _write(self, *, flush: bool = False) -> None:
+        try:
+            self._unwritten = self._unwritten or self._take_news(flush=flush)
+            if self._unwritten:
+                await asyncio.to_thread(self._append, self._unwritten)
+        except OSError as fault:
+            self._due_s = asyncio.get_running_loop().time() + _RETRY_S
+            self.lacks_room = fault.errno == errno.ENOSPC
+            self._note("usage_log_unwritable", "written", fault)
+        else:
+            self._unwritten, self.lacks_room = [], False
+            if self._fault:
+                log.info("%s: the usage log is written again", self._folder)
+            self._fault = None
+        finally:
+            self._writing = None
+
+    def _take_news(self, *, flush: bool) -> list[PoolEvent]:
+        """The events to append since the last call."""
         events = self._events
         if events.first > self._number + 1:
             missed = events.first - self._number  # The stream drops one more for the next line.
             text = f"{missed} events are missing in the usage log of {events.server}"
             events.tell(EventKind.MISSED, text, count=missed)
             self._number = events.first - 1
-        number = events.count
-        news = [
-            told
-            for told in events.after(self._number)
-            if told.event.kind is not EventKind.REFUSED and told.event.id not in self._recalled
-        ]
-        try:
-            if news:
-                await asyncio.to_thread(self._append, news)
-        except OSError as fault:
-            self._due_s = asyncio.get_running_loop().time() + _RETRY_S
-            self.lacks_room = fault.errno == errno.ENOSPC
-            self._note(f"the usage log cannot be written: {fault.strerror}")
-        else:
-            self._number, self.lacks_room = number, False
-            self._note("")
-        finally:
-            self._writing = None
+        news = [told.event for told in events.after(self._number) if self._is_new(told.event)]
+        self._number = events.count
+        return self._loops.take(news, asyncio.get_running_loop().time(), flush=flush)
 
-    def _append(self, news: list[Told]) -> None:
-        lines = [told.line for told in news]
+    def _is_new(self, event: PoolEvent) -> bool:
+        if event.kind is EventKind.REFUSED or event.id in self._recalled:
+            return False
+        start, _, number = event.id.rpartition(".")
+        return start not in self._summed or int(number) > self._summed[start]
+
+    def _append(self, events: list[PoolEvent]) -> None:
         if (nameless := self._nameless) is not None:
-            lines = [msgspec.json.encode(nameless.without_names(told.event)) for told in news]
-        self._files.append(lines)
+            events = [nameless.without_names(event) for event in events]
+        self._files.append([msgspec.json.encode(event) for event in events])
 
-    async def _thin(self, day: date) -> None:
-        """Remove the events from before a day."""
+    async def _thin(self, today: date, keep_s: float) -> None:
+        """Remove the events that are too old."""
         try:
+            day = today - timedelta(seconds=keep_s)
             await asyncio.to_thread(self._files.remove_before, day.isoformat())
         except OSError as fault:
             log.error("%s: old events cannot be removed: %s", self._folder, fault.strerror)
@@ -178,9 +209,14 @@ class UsageLog:
         try:
             lines = self._files.last(RECALLED)
         except OSError as fault:
-            self._note(f"the usage log cannot be read: {fault.strerror}")
+            self._note("usage_log_unreadable", "read", fault)
             return
         for event, line in _read(lines):
+            if event.kind is EventKind.SUMMED:
+                start, _, number = event.id.rpartition(".")
+                if number.isdecimal():
+                    self._summed[start] = max(self._summed.get(start, 0), int(number))
+                continue
             if event.client is not None and not is_name(event.client.id):
                 # An older release wrote the event, with the id that the client had sent.
                 event = msgspec.structs.replace(event, client=shown_info(event.client))
@@ -188,13 +224,14 @@ class UsageLog:
             self._events.add(event, line)
             self._recalled.add(event.id)
 
-    def _note(self, fault: str) -> None:
-        """Log trouble when it begins and when it is over."""
-        if fault and fault != self._fault:
-            log.error("%s: %s", self._folder, fault)
-        elif self._fault and not fault:
-            log.info("%s: the usage log is written again", self._folder)
-        self._fault = fault
+    def _note(self, code: str, verb: str, fault: OSError) -> None:
+        """Raise an alert, and log it once."""
+        detail = fault.strerror or str(fault)
+        text = f"the usage log cannot be {verb}: {detail}"
+        raised = alert(code, text, detail=detail)
+        if raised != self._fault:
+            log.error("%s: %s", self._folder, text)
+        self._fault = raised
 
 
 def _read(lines: list[bytes]) -> Iterator[tuple[PoolEvent, bytes]]:
