@@ -141,7 +141,8 @@ class AccessControl:
             return _refused(401, "the access token is not one of this pool's: check the token file")
         if access is Access.ANY:
             return None
-        return _refused(403, "this call changes the pool: it needs the admin token")
+        reader = ", or the token of a reader" if also is Also.READERS else ""
+        return _refused(403, f"this request needs the admin token{reader}")
 
     def requester(self, authorization: bytes | None, user: bytes, address: str) -> Requester:
         """The caller: the token's role and fingerprint, and the name that the client gives.

@@ -6,6 +6,7 @@ from typing import Any
 
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
+from licraft.api.long_lists import encode_rows
 from licraft.bookings import (
     BookingChange,
     BookingEnd,
@@ -14,6 +15,7 @@ from licraft.bookings import (
     BookingView,
 )
 from licraft.core.outcomes import Code
+from licraft.server.license_server import LicenseServer
 from licraft.wire import RequestId
 
 _ID = Parameter("id", "path", RequestId, "The job", "4711")
@@ -21,6 +23,11 @@ _NOT_NOW = {
     429: (Code.OVERLOADED,),
     503: (Code.NO_QUORUM, Code.RECOVERING, Code.DRAINING),
 }
+
+
+async def _list_bookings(server: LicenseServer, *_: object) -> BookingList:
+    return BookingList(await encode_rows(server.booking_rows()))
+
 
 BOOKING_CALLS = (
     Call(
@@ -45,7 +52,7 @@ BOOKING_CALLS = (
         path="/v1/bookings",
         access=Access.ANY,
         summary="The bookings of all jobs, the first to end first",
-        ask=lambda server, *_: server.bookings(),
+        ask=_list_bookings,
         answers={200: BookingList},
         problems={},
     ),

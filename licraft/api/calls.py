@@ -5,24 +5,25 @@ To add a call, add it here, and give `LicenseServer` the method that answers it.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from inspect import isawaitable
 from typing import Annotated, Any, Literal
 
-from msgspec import Meta, Raw, Struct, json
+from msgspec import Meta, Struct
 
 from licraft.api.access import Access
 from licraft.api.administrator_calls import ADMINISTRATOR_CALLS
 from licraft.api.booking_calls import BOOKING_CALLS
 from licraft.api.call import Ask, Call, Parameter
 from licraft.api.desk_calls import DESK_CALLS
+from licraft.api.long_lists import encode_rows
 from licraft.api.metrics import metrics_text
 from licraft.api.offline_calls import OFFLINE_CALLS
 from licraft.api.pool_calls import POOL_CALLS
 from licraft.api.queue_calls import QUEUE_CALLS
 from licraft.api.report_calls import REPORT_CALLS
 from licraft.api.service_calls import SERVICE_CALLS
+from licraft.api.watchers import watch_events
 from licraft.core.outcomes import Code
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import EventList, PoolEvent
@@ -92,11 +93,7 @@ async def _in_turns(
     """Encode a long list some lines at a time: meanwhile others have their turn."""
     found = await asked
     if isinstance(found, AuthorizationList):
-        lines: list[Any] = found.authorizations
-        for start in range(0, len(lines), _LINES_AT_ONCE):
-            some = slice(start, start + _LINES_AT_ONCE)
-            lines[some] = [Raw(json.encode(line)) for line in lines[some]]
-            await asyncio.sleep(0)
+        found.authorizations = await encode_rows(found.authorizations)
     return found
 
 
@@ -104,8 +101,6 @@ def _readiness(server: LicenseServer) -> tuple[int, Readiness]:
     readiness = server.readiness()
     return (200 if readiness.ready else 503), readiness
 
-
-_LINES_AT_ONCE = 500
 
 _Number = Annotated[str, Meta(pattern=r"^[0-9]{1,15}$(?!\n)")]
 _Hours = Annotated[str, Meta(pattern=r"^([1-9]|1[0-9]|2[0-4])$(?!\n)")]
@@ -322,7 +317,7 @@ _VIEWS = (
         path="/v1/events",
         access=Access.ANY,
         summary="What happens in the whole pool, as server-sent events, each a `PoolEvent`",
-        ask=lambda server, _, parameters: server.watch(parameters),
+        ask=watch_events,
         answers={200: PoolEvent},
         problems={429: (Code.OVERLOADED,)},
         parameters=(

@@ -19,7 +19,7 @@ from licraft.core.outcomes import Code
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import LINGERING, EventKind, EventList, PoolEvent
 from licraft.monitoring.queue import QueuedView, QueueList
-from licraft.server.administration.watching import Shown
+from licraft.server.administration.watching import Audience, Shown
 from licraft.server.events.nameless import WITH_TEXT
 from licraft.server.license_server import LicenseServer
 from licraft.wire import AuthorizationList, AuthorizationView, ClientInfo, PoolView, Problem
@@ -71,7 +71,7 @@ def _nameless(call: Call) -> Ask | None:
 
 
 def _watching(shown: Shown) -> Ask:
-    return lambda server, _, given: server.watch(given, shown)
+    return lambda server, _, given: server.watch(given, shown, Audience.GUESTS)
 
 
 def _by_no_name(ask: Ask) -> Ask:
@@ -137,7 +137,7 @@ def _nameless_check(check: Check) -> Check:
         detail = f"{check.feature}: too few are free, {check.in_use} of {check.in_service} in use"
     else:
         detail = f"{check.feature}: a rule of the pool refuses it"
-    return msgspec.structs.replace(check, detail=detail, holders=[])
+    return msgspec.structs.replace(check, detail=detail, holders=[], say="")
 
 
 def _public_event(event: PoolEvent) -> PoolEvent | None:

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Mapping
+from itertools import islice
+from typing import Annotated, Any
+
+from msgspec import Meta
 
 from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
+from licraft.api.long_lists import encode_rows
 from licraft.core.outcomes import Code
 from licraft.offline.bodies import (
     OfflineList,
@@ -14,6 +19,7 @@ from licraft.offline.bodies import (
     OfflineReturn,
     OfflineSeat,
 )
+from licraft.server.license_server import LicenseServer
 from licraft.wire import RequestId
 
 _ID = Parameter("id", "path", RequestId, "The id of the seats", "k3m97qpx")
@@ -22,6 +28,14 @@ _NOT_NOW = {
     503: (Code.NO_QUORUM, Code.RECOVERING, Code.DRAINING),
 }
 _NOT_ALLOWED = (Code.NOT_LICENSED, Code.LIMIT_REACHED, Code.EXCLUDED)
+_Limit = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,5}$(?!\n)")]
+
+
+async def _list_seats(server: LicenseServer, _: None, parameters: Mapping[str, str]) -> OfflineList:
+    rows, limit = server.offline_rows(), parameters.get("limit")
+    seats = await encode_rows(islice(rows, int(limit) if limit else None))
+    return OfflineList(seats, truncated=next(rows, None) is not None)
+
 
 OFFLINE_CALLS = (
     Call(
@@ -75,9 +89,10 @@ OFFLINE_CALLS = (
         path="/v1/offline",
         access=Access.ANY,
         summary="The seats that are used offline, the first to end first",
-        ask=lambda server, *_: server.offline(),
+        ask=_list_seats,
         answers={200: OfflineList},
         problems={},
+        parameters=(Parameter("limit", "query", _Limit, "Only the first so many", "100"),),
     ),
     Call(
         name="write_off",

@@ -79,7 +79,8 @@ class OfflineView(Struct, omit_defaults=True):
     since: str = ""
 
 
-class OfflineList(Struct):
+class OfflineList(Struct, omit_defaults=True):
     """`GET /v1/offline`: the offline seats, the first to end first."""
 
     seats: list[OfflineView]
+    truncated: bool = False

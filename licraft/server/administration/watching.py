@@ -7,8 +7,10 @@ and is told how many; nobody waits for it.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 from itertools import islice
 
 import msgspec
@@ -20,6 +22,7 @@ from licraft.server.events.stream import Cursor, Events, Told
 from licraft.wire import Problem
 
 MAX_WATCHERS = 200
+"""For each `Audience`, so that guests or programs cannot lock administrators out."""
 _LOOK_S = 0.2
 _PER_LOOK = 1000
 _COMMENT_S = 15.0
@@ -27,6 +30,14 @@ _COMMENT_S = 15.0
 
 Shown = Callable[[PoolEvent], PoolEvent | None]
 """Makes of an event the part that a watcher may see, or None."""
+
+
+class Audience(StrEnum):
+    """The kinds of watchers."""
+
+    ADMINISTRATORS = "administrators"
+    CLIENTS = "clients"
+    GUESTS = "guests"
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,14 +75,17 @@ class Watching:
         """When `stopping` is true the streams end, so that watchers turn to another server."""
         self._events = events
         self._stopping = stopping
-        self._watchers = 0
+        self._watchers = Counter[Audience]()
 
     def watch(
-        self, parameters: Mapping[str, str], shown: Shown = lambda event: event
+        self,
+        parameters: Mapping[str, str],
+        shown: Shown = lambda event: event,
+        audience: Audience = Audience.ADMINISTRATORS,
     ) -> AsyncIterator[bytes] | Problem:
         """A stream of the events after those of `Last-Event-ID`, or from now on."""
-        if self._watchers >= MAX_WATCHERS:
-            detail = f"{MAX_WATCHERS} watch already: ask another server"
+        if self._watchers[audience] >= MAX_WATCHERS:
+            detail = f"{MAX_WATCHERS} {audience} are watching already: ask another server"
             return Problem(429, Code.OVERLOADED, detail, retry_after=10.0)
         kinds = frozenset(filter(None, parameters.get("kind", "").split(",")))
         if unknown := kinds - set(EventKind):
@@ -92,7 +106,7 @@ class Watching:
             detail = "Last-Event-ID: expected the last `id:` line of a stream"
             return Problem(400, Code.INVALID_REQUEST, detail, field="Last-Event-ID")
         latest = int(parameters.get("last", "0"))
-        return self._stream(wanted, self._begin(last, wanted, latest), cursor)
+        return self._stream(wanted, self._begin(last, wanted, latest), cursor, audience)
 
     def _begin(self, last: str, wanted: Filter, latest: int) -> int:
         """The number of the event behind which a stream begins; 0 begins with the first.
@@ -118,8 +132,10 @@ class Watching:
             PoolEvent("", oldest.time, EventKind.MISSED, self._events.server, text, count=count)
         )
 
-    async def _stream(self, wanted: Filter, at: int, cursor: Cursor) -> AsyncIterator[bytes]:
-        self._watchers += 1
+    async def _stream(
+        self, wanted: Filter, at: int, cursor: Cursor, audience: Audience
+    ) -> AsyncIterator[bytes]:
+        self._watchers[audience] += 1
         try:
             yield b"retry: 1000\n%s\n" % self._place(at, cursor)
             quiet_s = 0.0
@@ -145,4 +161,4 @@ class Watching:
                 quiet_s += pause_s
                 await asyncio.sleep(pause_s)
         finally:
-            self._watchers -= 1
+            self._watchers[audience] -= 1
