@@ -138,7 +138,7 @@ def _asks_for(tokens: list[str]) -> str:
 
 async def _serve(config: Path, live: int) -> None:
     """Measure a server from inside: one that is new, or without `live` one that was killed."""
-    running, _ = await start(load_settings(config, os.environ))
+    running, *_ = await start(config, load_settings(config, os.environ))
     server = running.server
     await _until(server.may_grant)
     _tell("start_cpu_s", round(time.process_time(), 1))
@@ -191,7 +191,7 @@ async def _serve(config: Path, live: int) -> None:
 
 async def _serve_renewals(config: Path, live: int, seconds: float) -> None:
     """Be a server whose seats are renewed in one way after the other."""
-    running, _ = await start(load_settings(config, os.environ))
+    running, *_ = await start(config, load_settings(config, os.environ))
     server = running.server
     await _until(server.may_grant)
     holders = Holders(server, _HELD)

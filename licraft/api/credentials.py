@@ -16,6 +16,7 @@ from licraft.api.access import Access, Tokens
 from licraft.api.call import Call
 from licraft.api.endpoint import Endpoint
 from licraft.monitoring.credentials import Credentials, TokenUse, TokenView, fingerprint
+from licraft.monitoring.reload import ReloadStep, failures
 from licraft.server.clients.access_rules import CALLER
 from licraft.server.license_server import LicenseServer
 
@@ -37,6 +38,8 @@ EXAMPLES: dict[str, Any] = {
         ],
         "certificates": {"peer_tls.ca": "51d09f2c", "peer_tls.cert": "884c7d65"},
         "faults": [],
+        "reloads": 1,
+        "last_reload": [{"name": "tokens.client", "result": "ok", "detail": ""}],
     },
 }
 
@@ -81,8 +84,8 @@ class CredentialsInUse:
         self.server = ""
         self.certificates: dict[str, str] = {}
         """The fingerprint of each file, by its key in the configuration."""
-        self.faults: list[str] = []
-        """The files that the last reload could not use."""
+        self._reloads = 0
+        self._last_reload: list[ReloadStep] = []
         self._tokens: Tokens | None = None
         self._old: dict[bytes, _OldToken] = {}
 
@@ -91,6 +94,11 @@ class CredentialsInUse:
         self._tokens = tokens
         old = (token.encode() for token in (tokens.old if tokens else ()))
         self._old = {token: self._old.get(token) or _OldToken() for token in old}
+
+    def note_reload(self, steps: list[ReloadStep]) -> None:
+        """Count a finished reload, and keep its results."""
+        self._reloads += 1
+        self._last_reload = steps
 
     def endpoint(
         self, usual: Endpoint, authorization: bytes | None, make: Callable[[Call], Endpoint]
@@ -127,7 +135,9 @@ class CredentialsInUse:
             for role, accepted in roles.items()
             for token in sorted(accepted, key=fingerprint)
         ]
-        return Credentials(self.server, tokens, self.certificates, self.faults)
+        steps = self._last_reload
+        faults = [step.detail for step in failures(steps)]
+        return Credentials(self.server, tokens, self.certificates, faults, self._reloads, steps)
 
 
 def _machine(server: LicenseServer, body: Any) -> str:

@@ -8,6 +8,8 @@ import click
 
 from licraft.cli.common.deployment import Deployment
 from licraft.cli.common.folder_pool import FolderPool, folder_options
+from licraft.cli.common.machines import MachineFault
+from licraft.cli.common.output import listed
 from licraft.configuration.pool_files import replace_file
 from licraft.configuration.pool_folder import LOGIN
 
@@ -56,3 +58,6 @@ def deploy(
         deployment.look()  # A login that reaches no machine is not kept.
         replace_file(directory / LOGIN, f"{login}\n")
     deployment.give(start=True, restart=restart, dry_run=dry_run)
+    if deployment.partly_reloaded:
+        servers = listed(sorted(deployment.partly_reloaded))
+        raise MachineFault(f"{servers} reloaded only in part: fix those files and deploy again")

@@ -21,6 +21,7 @@ from licraft.cli.common.options import PoolOptions, pool_options, read_token
 from licraft.cli.common.output import print_json, printable, say
 from licraft.cli.common.types import Duration
 from licraft.cli.server_list import list_servers
+from licraft.cli.server_reload import reload_server
 from licraft.errors import PoolUnavailable
 from licraft.wire import ServerAnswer, ServerView
 
@@ -33,7 +34,7 @@ _LOOK_S = 0.5
 _NAMED_HOLDERS = 5
 
 
-@click.group(commands=[list_servers])
+@click.group(commands=[list_servers, reload_server])
 def server() -> None:
     """List, add, drain and remove license servers."""
 

@@ -41,6 +41,7 @@ from licraft.monitoring.events import EventList, PoolEvent
 from licraft.monitoring.history import History
 from licraft.monitoring.license_preview import LicensePreview
 from licraft.monitoring.queue import QueueList
+from licraft.monitoring.reload import ReloadReport
 from licraft.monitoring.rules import RuleList
 from licraft.pool_bodies import PoolSettings, SavedUsage, Topic
 from licraft.wire import (
@@ -279,10 +280,13 @@ class AsyncPoolCalls(ABC):
         public_names: bool | None = None,
         muted: list[Topic] | None = None,
         mail_to: list[str] | None = None,
+        old_ca_expires: str | None = None,
     ) -> PoolView:
         """Change settings of the pool, as `licraft pool set` does. Safe to repeat."""
         named = None if contacts is None else dict(contacts)
-        request = PoolSettings(ttl, shown_as, contact, named, public, public_names, muted, mail_to)
+        request = PoolSettings(
+            ttl, shown_as, contact, named, public, public_names, muted, mail_to, old_ca_expires
+        )
         return await self._change("PUT", "/v1/pool", PoolView, request)
 
     async def administrators(self) -> list[AdministratorView]:
@@ -313,6 +317,11 @@ class AsyncPoolCalls(ABC):
     async def remove_server(self, name: str) -> ServerAnswer:
         """Have the server `name` leave the pool."""
         return await self._change("DELETE", path_of("servers", name), ServerAnswer)
+
+    async def reload_server(self, name: str) -> ReloadReport:
+        """Have the server `name` reread its files; returns the result of each step."""
+        path = path_of("servers", name, "reload")
+        return await self._change("POST", f"{path}?report=true", ReloadReport)
 
     async def drain_server(self, name: str) -> ServerAnswer:
         """Have the server `name` give its seats and clients to the others.
@@ -511,6 +520,7 @@ class PoolCalls(ABC):
     lead = blocking(AsyncPoolCalls.lead)
     add_server = blocking(AsyncPoolCalls.add_server)
     remove_server = blocking(AsyncPoolCalls.remove_server)
+    reload_server = blocking(AsyncPoolCalls.reload_server)
     drain_server = blocking(AsyncPoolCalls.drain_server)
     undrain_server = blocking(AsyncPoolCalls.undrain_server)
     distribute = blocking(AsyncPoolCalls.distribute)

@@ -17,15 +17,11 @@ from pydantic_core import ErrorDetails
 
 from licraft.configuration.addresses import is_loopback, is_wildcard
 from licraft.configuration.settings import Section, ServerEntry, Settings
-from licraft.values import shown_duration, url
 
 LEASES_PER_TTL = 4
 """A holder must outlive the time until its silent server is called down."""
 
 _DECIMAL_COMMA = re.compile(r"\d+,\d+")
-_LEAST_GRACE_S = 600.0
-"""A shorter time is probably a number of days without its unit."""
-
 _SENSITIVE_KEY = re.compile("notify|token|secret|password|^key$")
 """Values at or below these keys are never quoted: they may be passwords, tokens or webhook URLs."""
 _SENSITIVE_TEXT = re.compile(r"@|://[^/]*/.|\?|\n|[\w+/=-]{32}")
@@ -57,23 +53,6 @@ def examine(
     settings = Settings.model_construct(**values)
     contradictions = _contradictions(settings, lambda *keys: invalid.isdisjoint(keys))
     return settings, [*(_problem(details, origin) for details in errors), *contradictions]
-
-
-def warnings(settings: Settings) -> Iterator[str]:
-    """Warnings about settings that are likely mistakes, though a server can run with them."""
-    told, listen = url(settings.own.api), settings.api.listen
-    if told.scheme == "http" and told.port == 80 != listen.port:
-        yield (
-            f"clients are told to use port 80, and {settings.server} listens on port {listen.port}:"
-            f" unless a proxy leads there, write `api: {told._replace(port=listen.port)}`"
-            " in `servers`"
-        )
-    if 0 < settings.expiry_grace_s < _LEAST_GRACE_S:
-        grace = shown_duration(settings.expiry_grace_s)
-        yield (
-            f"`expiry_grace` is {grace}, after which holders lose the seats of an expired license:"
-            " write `14d` for days"
-        )
 
 
 def _problem(error: ErrorDetails, origin: Mapping[tuple[str, ...], str]) -> str:

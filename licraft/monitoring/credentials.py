@@ -6,6 +6,8 @@ import hashlib
 
 from msgspec import Struct
 
+from licraft.monitoring.reload import ReloadStep
+
 
 class TokenUse(Struct):
     """The last use of an old access token from one address."""
@@ -36,6 +38,8 @@ class Credentials(Struct):
     tokens: list[TokenView]
     certificates: dict[str, str]
     faults: list[str]
+    reloads: int | None = None  # None from a server of an earlier release
+    last_reload: list[ReloadStep] = []
 
 
 def fingerprint(text: str) -> str:

@@ -307,12 +307,12 @@ class LicenseServer:
         self.take_offline = offline.take
         self.renew_offline = offline.renew
         self.return_offline = offline.give_back
-        self.offline = offline.listed
+        self.offline, self.offline_rows = offline.listed, offline.rows
         self.book = bookings.make
         self.change_booking = bookings.change
         self.end_own_booking = bookings.end_own
         self.end_booking = bookings.end
-        self.bookings = bookings.listed
+        self.bookings, self.booking_rows = bookings.listed, bookings.rows
 
         self.reached = views.reached
         self.readiness = views.readiness
@@ -509,7 +509,7 @@ class LicenseServer:
         if body.startswith(TROUBLE):
             return self._told_trouble.take(server, body)
         if body.startswith(SERVICE):
-            return self.services.answer(body)
+            return await self.services.answer(body)
         if body.startswith(USAGE):
             return await self._earlier_usage.answer(server, body)
         if body.startswith(RETURNS):

@@ -58,8 +58,16 @@ const Orders = ({ name }) =>
 
 function askToReread(name) {
   const act = async () => {
-    await ask(path(name, "reload"), { method: "POST" });
-    return { said: `${name} reads its files again. Its log tells of any fault.` };
+    const { steps = [] } =
+      (await ask(path(name, "reload?report=true"), { method: "POST", patience: 20_000 }).catch((fault) => {
+        // A server of an earlier release does not know the parameter.
+        if (fault.field !== "report") throw fault;
+        return ask(path(name, "reload"), { method: "POST" });
+      })) ?? {};
+    if (!steps.length) return { said: `${name} is rereading its files. Its log shows any problem.` };
+    const bad = steps.some(({ result }) => result === "failed");
+    const lines = steps.map((step) => `${step.name}: ${step.result}${step.detail && ` (${step.detail})`}`);
+    return { said: `${name} reread ${bad ? "only some of " : ""}its files. ${lines.join("; ")}.`, bad };
   };
   open(
     () => html`<${Change} title=${`Have ${name} reread its files?`} does="Reread" act=${act}>

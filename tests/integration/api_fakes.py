@@ -36,6 +36,7 @@ from licraft.monitoring.license_preview import LicensePreview
 from licraft.monitoring.notices import NoticeList
 from licraft.monitoring.policy_preview import PolicyPreview
 from licraft.monitoring.queue import QueueList
+from licraft.monitoring.reload import ReloadReport
 from licraft.monitoring.rules import RuleList, RuleView
 from licraft.monitoring.use_sheet import Counting
 from licraft.offline.bodies import (
@@ -160,7 +161,7 @@ class FakeLicenseServer:
         self.asks = answering(make=Ask, listed=AskList)
         self.notices = answering(listed=NoticeList, test=NoticeList)
         self.saved_settings = answering(preview=SettingChanges, take=SettingChanges)
-        self.services = answering(log=ServerLog)
+        self.services = answering(log=ServerLog, reload=ReloadReport)
         self.services.order = lambda *_, anyway: None
         self.preview_policy = answering(preview=PolicyPreview).preview
 
@@ -299,6 +300,12 @@ class FakeLicenseServer:
     async def return_offline(self, id: str, request: OfflineReturn) -> None:
         self.removed.append(id)
 
+    def offline_rows(self):
+        return iter(self.offline().seats)
+
+    def booking_rows(self):
+        return iter(self.bookings().bookings)
+
     def offline(self) -> OfflineList:
         return OfflineList([])
 
@@ -406,7 +413,7 @@ class FakeLicenseServer:
     async def set_clock(self) -> ClockAnswer:
         return ClockAnswer("2026-11-21T12:00:00Z", 103)
 
-    def watch(self, parameters: Mapping[str, str]) -> AsyncIterator[bytes] | Problem:
+    def watch(self, parameters: Mapping[str, str], *_) -> AsyncIterator[bytes] | Problem:
         if parameters.get("kind", "granted") != "granted":
             return Problem(400, "invalid_request", "no such kind", field="kind")
         return self._events(parameters.get("Last-Event-ID", ""))

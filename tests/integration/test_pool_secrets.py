@@ -5,11 +5,8 @@ import signal
 import pytest
 from support.processes import wait_for
 
-from licraft.cli.run import read_tokens
+from licraft.cli.common.setting_alerts import open_secrets
 from licraft.configuration.loading import load_settings
-from licraft.configuration.secret_files import open_secrets, tokens_to_guess
-from licraft.errors import SettingsError
-from licraft.replication.files import JOURNAL_NAME
 
 pytest_plugins = ["support.pool_fixtures"]
 
@@ -33,25 +30,6 @@ def test_keys_and_tokens_are_for_their_owner_and_its_group(tmp_path, mode, found
         (tmp_path / name).touch()
         (tmp_path / name).chmod(mode if name[-3:] != "crt" else 0o644)
     assert len(list(open_secrets(settings))) == found
-
-
-def test_a_heading_beside_a_token_is_refused_by_a_new_server_alone(tmp_path):
-    """Programs may have sent it for years to one that has served."""
-    config = tmp_path / "alpha.yaml"
-    config.write_text(
-        "{pool: p, server: alpha, data_dir: data, api: {listen: 127.0.0.1:7700},"
-        " servers: [{name: alpha, api: 'http://127.0.0.1:7700', peer: 127.0.0.1:7800}],"
-        " tokens: {admin: admin.token, client: client.token}}"
-    )
-    (tmp_path / "admin.token").write_text(f"Administrator of ACME\n{'a1' * 20}\n")
-    (tmp_path / "client.token").write_text("b2" * 20)
-    settings = load_settings(config, {})
-    with pytest.raises(SettingsError, match=r"line 1 of .*admin\.token looks like a heading"):
-        read_tokens(settings)
-    (tmp_path / "data").mkdir()
-    (tmp_path / "data" / JOURNAL_NAME).touch()
-    assert read_tokens(settings).admin == {"Administrator of ACME", "a1" * 20}
-    assert len(list(tokens_to_guess(settings))) == 1
 
 
 def test_status_and_log_warn_until_the_mode_is_right(calm):

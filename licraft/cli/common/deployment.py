@@ -8,6 +8,7 @@ from __future__ import annotations
 import ssl
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 
 import click
 
@@ -30,8 +31,9 @@ from licraft.errors import PoolUnavailable, SettingsError
 from licraft.machine.certificates import load_pair
 from licraft.machine.processes import machine_of
 from licraft.monitoring.credentials import Credentials, fingerprint
+from licraft.monitoring.reload import ReloadStep, failures
 from licraft.replication.peer_transport import PeerCredentials
-from licraft.texts import read_pem, read_text
+from licraft.texts import headings, read_pem, read_text
 
 _SERVING = ("serving", "recovering", "draining")
 _START_S = 120.0
@@ -60,6 +62,9 @@ class Deployment:
         self._servers = [s for s in pool.servers if s.name in names or not names]
         self._missed: dict[str, str] = {}
         """The reason for each server that does not get its files."""
+        self._reloads_before: dict[str, int | None] = {}
+        self.partly_reloaded: list[str] = []
+        """The servers at which a step of a reload has failed."""
         if not names:
             for server in pool.strangers:
                 say(f"{server.config} is left out: {server.name} is no server of the pool")
@@ -134,6 +139,8 @@ class Deployment:
         rolling = [m for m in machines if plan[m] is Action.RESTART and not stands]
         together = [machine for machine in machines if machine not in rolling]
         for machine in together:
+            if plan[machine] is Action.RELOAD:
+                self._count_reloads(machine.server)
             machine.give(plan[machine])
         running = {m.server.name for m in machines if plan[m] is not Action.COPY}
         majority = 2 * len(running | self._pool.states.keys()) > len(self._pool.servers)
@@ -184,26 +191,42 @@ class Deployment:
         elif action is Action.COPY:
             _tell(machine, action.value)
         elif action is Action.RELOAD or wait:
-            self._wait(machine, reloads=action is Action.RELOAD)
-            _tell(machine, action.value)
+            failed = self._wait(machine, reloads=action is Action.RELOAD)
+            _tell(machine, f"{action.value} only in part" if failed else action.value)
+            for step in failed:
+                say(f"{machine.server.name}: {step}")
+            self.partly_reloaded += [machine.server.name] if failed else []
         else:
             _tell(machine, f"{action.value}; it serves when more than half of the pool runs")
 
-    def _wait(self, machine: Machine, *, reloads: bool) -> None:
-        """Wait until a server goes by its files, and after a start until it serves."""
+    def _count_reloads(self, server: FolderServer) -> None:
+        """Note how often a machine's servers have reloaded, to recognize the next reload."""
+        for name, url in self._pool.urls_of(server).items():
+            self._reloads_before[name] = None
+            with suppress(PoolUnavailable):
+                told = self._pool.credentials(name, url)
+                self._reloads_before[name] = told.reloads if told else None
+
+    def _wait(self, machine: Machine, *, reloads: bool) -> list[ReloadStep]:
+        """Wait until a server goes by its files, and after a start until it serves.
+
+        Returns the failed steps of a reload that did apply the tokens and certificates.
+        """
         look_s = time.monotonic() + _LOOK_S
         deadline_s = time.monotonic() + (_RELOAD_S if reloads else _START_S)
         while time.monotonic() < deadline_s:
-            reason = self._unfinished(machine.server, reloads=reloads)
+            reason, steps = self._unfinished(machine.server, reloads=reloads)
             if reloads and not reason:
-                return
+                return steps
+            if steps:
+                break  # The reload is over, and waiting would change nothing.
             if not reloads and (not reason or time.monotonic() > look_s):
                 state, look_s = machine.state_now(), time.monotonic() + _LOOK_S
                 if state is State.FAILED:
                     reason = "it has ended"
                     break
                 if state is State.RUNNING and not reason:
-                    return
+                    return []
                 if not reason:  # The further servers of its machine may take a while.
                     reason = f"it is {state.value}"
                     time.sleep(_LOOK_S / 2)
@@ -216,21 +239,30 @@ class Deployment:
             f" then {self._again()}"
         )
 
-    def _unfinished(self, server: FolderServer, *, reloads: bool) -> str:
-        """Why a server is not known to go by the folder's files yet; empty if it does."""
+    def _unfinished(self, server: FolderServer, *, reloads: bool) -> tuple[str, list[ReloadStep]]:
+        """Why a server is not known to go by the folder's files yet, and its failed reload steps.
+
+        The reason is empty if it does.
+        """
         urls = self._pool.urls_of(server)
+        failed: list[ReloadStep] = []
         try:
             for name, url in urls.items() if reloads else [*urls.items()][:1]:
-                told = self._pool.credentials(name, url)
-                if told is not None and (reason := _difference(server, told)):
-                    return reason
+                if (told := self._pool.credentials(name, url)) is None:
+                    continue
+                if reloads and (before := self._reloads_before.get(name)) is not None:
+                    if told.reloads == before:
+                        return "it has not finished the reload", []
+                    failed += [step for step in failures(told.last_reload) if step not in failed]
+                if reason := _difference(server, told):
+                    return reason, failed
         except PoolUnavailable as fault:
-            return str(fault)
+            return str(fault), []
         if reloads:
-            return ""
+            return "", failed
         view = self._pool.view_of(server)
         state = view.state if view else "silent"
-        return "" if state in _SERVING else f"its state is {state}"
+        return "" if state in _SERVING else f"its state is {state}", []
 
 
 def _tell(machine: Machine, outcome: str) -> None:
@@ -247,7 +279,12 @@ def _difference(server: FolderServer, told: Credentials) -> str:
             return "; ".join(told.faults) or f"it uses another {file.name}"
     for role in ROLES:
         wanted = {*map(fingerprint, server.tokens(role))}
-        if wanted and wanted != {t.fingerprint for t in told.tokens if t.role == role}:
+        if not wanted:
+            continue
+        # A server ignores headings that it has not accepted before.
+        odd = len(headings(read_text(files[f"tokens.{role}"]), role))
+        needed = {*map(fingerprint, server.tokens(role)[: -odd or None])}
+        if not needed <= {t.fingerprint for t in told.tokens if t.role == role} <= wanted:
             return "; ".join(told.faults) or f"it accepts other {role} tokens"
     return ""
 

@@ -1,19 +1,22 @@
 """Reads the log of any server for an administrator, and has a server reload, restart or stop.
 
-An order is written into the audit first. The server then gets the signal that an administrator
-would send on its machine, so it stops in the same orderly way.
+An order is written into the audit first. The server then does what it would do at the signal that
+an administrator sends on its machine. A reload reports each step, and a restart is refused if the
+server could not start again.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from typing import Protocol, TypeVar
 
 import msgspec
 
 from licraft.core.outcomes import Code
 from licraft.core.site_commands import SignalServer
 from licraft.errors import PeerUnreachable
+from licraft.monitoring.reload import ReloadReport, ReloadStep
 from licraft.pool_bodies import LogLine, ServerLog
 from licraft.server.administration.changes import Changes
 from licraft.server.administration.own_process import OwnProcess
@@ -24,8 +27,13 @@ from licraft.wire import Problem
 log = logging.getLogger(__name__)
 
 QUESTION = b"service:"
-"""The beginning of a question to a server; `log`, an order or nothing follows."""
-_ASK_S = 3.0
+"""The beginning of a request to a server; `log`, an order, a file request or nothing follows."""
+_RELOAD, _CHECK_RESTART = "reload-and-report", "check-restart"
+_FILES_SINCE = 4
+"""The state version of the first release that answers these two."""
+_ASK_S, _FILES_S = 3.0, 8.0
+_ENDING_S = 10.0
+"""How long a server counts as ending after an order. By then it is stopping, or has refused."""
 _ANSWERED_S = 0.2
 """An order is carried out so much later, when its answer has left."""
 
@@ -38,7 +46,17 @@ class _Service(msgspec.Struct, array_like=True):
     lines: list[LogLine] = []
 
 
-_decode = msgspec.msgpack.Decoder(_Service).decode
+class Files(Protocol):
+    """The files of a running server."""
+
+    async def reload(self) -> list[ReloadStep]:
+        """Read them again, and return the result of each step."""
+
+    async def check_restart(self) -> str:
+        """Why the server could not start with them; empty if it could."""
+
+
+_T = TypeVar("_T")
 
 
 class Services:
@@ -49,56 +67,94 @@ class Services:
         self._lease = lease
         self._changes = changes
         self._turn = asyncio.Lock()
-        self._ends = False
+        self._ending_until_s = float("-inf")
         self.process: OwnProcess | None = None
         """None for a server that has no process of its own."""
+        self.files: Files | None = None
+        """None while it is starting."""
 
     async def log(self, server: str) -> ServerLog | Problem:
         """The last lines of a server's log."""
         told = await self._ask(server, "log")
         return told if isinstance(told, Problem) else ServerLog(told.lines)
 
+    async def reload(self, server: str) -> ReloadReport | Problem:
+        """Have a server reload, and wait for the result of each step."""
+        if not self._has_files(server):
+            return await self.order(server, "reload") or ReloadReport(server, [])
+        async with self._turn:
+            refusal = await self._admit(server, "reload", anyway=True)
+        if refusal is not None:
+            return refusal
+        steps = await self._request(server, _RELOAD, list[ReloadStep], _FILES_S)
+        return _perhaps_done(server) if isinstance(steps, Problem) else ReloadReport(server, steps)
+
     async def order(self, server: str, order: str, *, anyway: bool = False) -> Problem | None:
         """Have a server `reload`, `restart` or `stop`; None when it has the order.
 
         Without `anyway` a server does not end if the others are no majority.
         """
+        async with self._turn:
+            refusal = await self._admit(server, order, anyway=anyway or order == "reload")
+            if refusal is None and isinstance(await self._ask(server, order), Problem):
+                return _perhaps_done(server)
+        return refusal
+
+    async def _admit(self, server: str, order: str, *, anyway: bool) -> Problem | None:
+        """Check an order and write it into the audit; returns the problem if it is refused."""
         if self._here.state.version < SignalServer.SINCE:
             detail = "some servers have an older release: upgrade them first"
             return Problem(409, Code.INVALID_REQUEST, detail)
-        async with self._turn:
-            told = await self._ask(server)
-            if isinstance(told, Problem):
-                return told
-            if order not in told.orders:
-                detail = (
-                    f"{server} cannot {order} by this call: it is starting, or it is one of several"
-                    " processes of its machine; use its service there"
-                )
+        told = await self._ask(server)
+        if isinstance(told, Problem):
+            return told
+        if order not in told.orders:
+            detail = (
+                f"{server} cannot {order} by this call: it is starting, or it is one of several"
+                " processes of its machine; use its service there"
+            )
+            return Problem(409, Code.INVALID_REQUEST, detail, field="server")
+        if order == "restart" and self._has_files(server):
+            reason = await self._request(server, _CHECK_RESTART, str, _FILES_S)
+            if isinstance(reason, Problem):
+                return reason
+            if reason:
+                detail = f"{server} was not restarted, because it could not start again: {reason}"
                 return Problem(409, Code.INVALID_REQUEST, detail, field="server")
-            if order != "reload" and not anyway and (refusal := await self._needed(server, order)):
-                return refusal
-            outcome = await self._changes.commit(SignalServer(server, order))
-            if isinstance(outcome, Problem):
-                return outcome
-            if isinstance(await self._ask(server, order), Problem):
-                detail = f"perhaps done: {server} did not answer; look before you repeat it"
-                return Problem(503, Code.OUTCOME_UNKNOWN, detail)
-        return None
+        if not anyway and (refusal := await self._needed(server, order)):
+            return refusal
+        outcome = await self._changes.commit(SignalServer(server, order))
+        return outcome if isinstance(outcome, Problem) else None
 
-    def answer(self, body: bytes) -> bytes:
-        """Answer the question of another server."""
+    def _has_files(self, server: str) -> bool:
+        """Whether a server's release answers requests about its files."""
+        member = self._here.state.servers.get(server)
+        return server == self._here.name or (member is not None and member.knows >= _FILES_SINCE)
+
+    async def answer(self, body: bytes) -> bytes:
+        """Answer the request of a server."""
         asked = body.removeprefix(QUESTION).decode(errors="replace")
-        return msgspec.msgpack.encode(self._answer(asked))
+        files = self.files
+        if asked == _CHECK_RESTART:
+            return msgspec.msgpack.encode(await files.check_restart() if files else "")
+        if asked != _RELOAD:
+            return msgspec.msgpack.encode(self._answer(asked))
+        if files is None:
+            self._answer("reload")  # It reloads once it has started.
+            return msgspec.msgpack.encode([])
+        log.warning("an administrator has told %s to reload", self._here.name)
+        # The caller may go away, as when this very reload withdraws its token.
+        return msgspec.msgpack.encode(await asyncio.shield(files.reload()))
 
     def _answer(self, asked: str) -> _Service:
-        process = self.process
+        process, now_s = self.process, self._here.now()
         orders = process.orders() if process else []
         if process and asked in orders:
             log.warning("an administrator has told %s to %s", self._here.name, asked)
-            self._ends |= asked != "reload"
+            if asked != "reload":
+                self._ending_until_s = now_s + _ENDING_S
             asyncio.get_running_loop().call_later(_ANSWERED_S, process.obey, asked)
-        stays = self._lease.acts() and not (self._ends or self._lease.stopping)
+        stays = self._lease.acts() and not (now_s < self._ending_until_s or self._lease.stopping)
         return _Service(stays, orders, process.lines() if process and asked == "log" else [])
 
     async def _needed(self, server: str, order: str) -> Problem | None:
@@ -122,9 +178,14 @@ class Services:
         return not isinstance(told, Problem) and told.stays
 
     async def _ask(self, server: str, asked: str = "") -> _Service | Problem:
-        here = self._here
+        return await self._request(server, asked, _Service, _ASK_S)
+
+    async def _request(
+        self, server: str, asked: str, kind: type[_T], timeout_s: float
+    ) -> _T | Problem:
+        here, body = self._here, QUESTION + asked.encode()
         if server == here.name:
-            return self._answer(asked)
+            return msgspec.msgpack.decode(await self.answer(body), type=kind)
         member = here.state.servers.get(server)
         if member is None:
             detail = f"no server {server} in this pool; it has {', '.join(here.state.servers)}"
@@ -133,6 +194,11 @@ class Services:
             detail = f"{server} has an older release, without this call"
             return Problem(409, Code.INVALID_REQUEST, detail, field="server")
         try:
-            return _decode(await here.engine.ask(server, QUESTION + asked.encode(), _ASK_S))
+            return msgspec.msgpack.decode(await here.engine.ask(server, body, timeout_s), type=kind)
         except (PeerUnreachable, msgspec.MsgspecError):
             return Problem(409, Code.INVALID_REQUEST, f"{server} does not answer", field="server")
+
+
+def _perhaps_done(server: str) -> Problem:
+    detail = f"perhaps done: {server} did not answer; look before you repeat it"
+    return Problem(503, Code.OUTCOME_UNKNOWN, detail)

@@ -1,7 +1,6 @@
 """`licraft run` around its server: systemd, open files, SIGHUP."""
 
 import asyncio
-import logging
 import os
 import signal
 import socket
@@ -18,7 +17,6 @@ from licraft.api.server import ApiServer
 from licraft.cli import processes, run
 from licraft.configuration.loading import load_settings
 from licraft.configuration.pool_files import PoolPlan, local_servers, write_pool
-from licraft.configuration.settings import Settings
 from licraft.licensing.keys import write_keys
 from licraft.server.clients import access_rules
 from licraft.server.lifecycle import RunningServer
@@ -109,45 +107,8 @@ def limited(soft: int, hard: int) -> list[str]:
     return done.stdout.splitlines()
 
 
-class Keeper:
-    """Notes what it is told to read."""
-
-    def __init__(self) -> None:
-        self.told = []
-
-    def reread(self, keys: object = None) -> None:
-        self.told.append(keys)
-
-
-def test_sighup_reads_the_list_of_vendor_keys_the_keys_and_the_license(tmp_path, caplog):
-    write_pool(tmp_path, PoolPlan("acme", local_servers(1, 7700)), datetime.now(UTC))
-    config, path = tmp_path / "alpha.yaml", tmp_path / "vendor.pub"
-    write_keys(tmp_path)
-    second = write_keys(tmp_path / "other").public
-    keeper = Keeper()
-    licenses = run.Licenses(config, load_settings(config, {}).vendor_keys, keeper)
-    text = config.read_text()
-    listed = text.replace("[vendor.pub]", "[vendor.pub, other/vendor.pub, later.pub]")
-    assert listed != text
-    with caplog.at_level(logging.WARNING):
-        licenses.reread()
-        assert len(keeper.told[-1]) == 1
-        config.write_text(listed)
-        licenses.reread()
-        assert second in keeper.told[-1]
-        assert "later.pub does not exist yet" in caplog.text
-        config.write_text("vendor_keys: oh")
-        licenses.reread()
-        assert len(keeper.told[-1]) == 2  # The list stays.
-        assert "the list of vendor keys stays as it was" in caplog.text
-        path.write_text("no key")
-        licenses.reread()
-    assert keeper.told[-1] is None  # The keys stay.
-    assert "the vendor keys stay as they were" in caplog.text
-
-
-async def served(settings: Settings) -> tuple[RunningServer, ApiServer]:
-    running, api = await run.start(settings)
+async def served(config: Path) -> tuple[RunningServer, ApiServer]:
+    running, api, _ = await run.start(config, load_settings(config, {}))
     await until(running.server.may_grant)
     return running, api
 
@@ -157,8 +118,7 @@ async def test_programs_are_answered_when_the_policy_has_been_read(tmp_path, mon
     address = free_addresses(["alpha"])["alpha"]
     write_pool(tmp_path, PoolPlan("acme", local_servers(1, int(address.rpartition(":")[2]))), NOW)
     write_keys(tmp_path)
-    settings = load_settings(tmp_path / "alpha.yaml", {})
-    running, api = await served(settings)
+    running, api = await served(tmp_path / "alpha.yaml")
     installed = await running.server.install_policy(PolicyRequest("number: 1\nrules: []"))
     assert isinstance(installed, PolicyInstalled)
     await running.stop()
@@ -172,7 +132,7 @@ async def test_programs_are_answered_when_the_policy_has_been_read(tmp_path, mon
         return read(*given)
 
     monkeypatch.setattr(access_rules, "_read", slowly)
-    starting = asyncio.ensure_future(served(settings))
+    starting = asyncio.ensure_future(served(tmp_path / "alpha.yaml"))
     await until(begun.is_set)
     await asyncio.sleep(0.2)
     with pytest.raises(ConnectionRefusedError):

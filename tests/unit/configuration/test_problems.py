@@ -1,6 +1,7 @@
 """Every section of the configuration, found by walking the model, explains its mistakes."""
 
 import copy
+from itertools import pairwise
 from pathlib import Path
 from typing import get_args, get_origin
 
@@ -47,7 +48,7 @@ KEYS = {(*path, key): field for path, s in SECTIONS.items() for key, field in fi
 def problems_with(path, value):
     """The problems of a valid configuration after one change; `...` removes the key."""
     place = document = copy.deepcopy(VALID)
-    for key, following in zip(path, path[1:], strict=False):
+    for key, following in pairwise(path):
         inner = place[key] if isinstance(place, list) else place.get(key)
         if not isinstance(inner, dict | list):
             inner = place[key] = [None] if following == 0 else {}
@@ -112,7 +113,7 @@ def test_no_secret_is_quoted_wherever_it_was_put(path):
         assert "482913" not in "".join(problems_with(path, 482913))
     for value in values:
         quoted = [p for p in problems_with(path, value) if SECRET in p]
-        assert not quoted or path == ("server",), value  # A valid name is public.
+        assert not quoted or path[-1] in ("server", "name"), value  # A valid name is public.
 
 
 @pytest.mark.parametrize(

@@ -9,8 +9,8 @@ import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
+from licraft.cli.common.setting_alerts import likely_mistakes
 from licraft.configuration.loading import load_settings, parse_settings
-from licraft.configuration.problems import warnings
 from licraft.configuration.settings import Settings
 from licraft.errors import SettingsError
 
@@ -79,7 +79,7 @@ def test_the_least_configuration_has_the_defaults_of_the_contract():
             "after_s": 120.0,
             "advice": True,
             "mail": None,
-            "webhook": None,
+            **dict.fromkeys(("webhook", "slack", "teams", "mattermost", "pagerduty", "ca_file")),
             "command": None,
         },
         "log": {"format": "json", "level": "info"},
@@ -168,8 +168,10 @@ def test_every_key_is_read_and_paths_are_relative_to_the_file():
             },
             "webhook": {
                 "url": "https://chat.example.com/hooks/1?x=2",
+                "url_file": None,
                 "secret_file": FOLDER / "hook",
             },
+            **dict.fromkeys(("slack", "teams", "mattermost", "pagerduty", "ca_file")),
             "command": Path("/usr/local/bin/tell"),
         },
         "log": {"format": "text", "level": "debug"},
@@ -476,10 +478,21 @@ def test_a_host_and_a_port_are_a_url():
     assert settings(servers=[entry], peer_listen="127.0.0.1:7800").own.api == "http://alpha:7700"
 
 
+def warnings(found):
+    return [alert.text for alert in likely_mistakes(found)]
+
+
 def test_a_grace_of_seconds_is_warned_of():
     [line] = warnings(settings(expiry_grace=14))
     assert "`expiry_grace` is 14s" in line
     assert [*warnings(settings(expiry_grace="14d")), *warnings(settings(expiry_grace=0))] == []
+
+
+def test_a_mail_user_without_a_password_is_warned_of():
+    mail = {"to": ["ann@example.com"], "from": "pool@example.com", "user": "pool"}
+    [line] = warnings(settings(notify={"mail": mail}))
+    assert "`notify.mail.user` is ignored" in line
+    assert warnings(settings(notify={"mail": {**mail, "password_file": "mail.key"}})) == []
 
 
 def test_a_comma_in_a_number_is_told():

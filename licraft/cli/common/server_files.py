@@ -1,0 +1,336 @@
+"""The files of a running server: reloads them step by step, and checks them before a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import os
+import socket
+import ssl
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from pathlib import Path
+
+from licraft.api.server import ApiServer
+from licraft.cli.common.setting_alerts import likely_mistakes, open_secrets
+from licraft.cli.common.token_files import ROLES, AccessTokens
+from licraft.configuration.addresses import HostPort
+from licraft.configuration.loading import load_settings
+from licraft.configuration.settings import Settings
+from licraft.errors import LicenseError, LicraftError, SettingsError, TextError
+from licraft.licensing.keys import load_trusted_keys
+from licraft.licensing.license_file import parse_license_file
+from licraft.machine.certificates import Expiries, load_pair, read_pem
+from licraft.monitoring.alerts import alert
+from licraft.monitoring.credentials import fingerprint
+from licraft.monitoring.reload import FAILED, OK, SKIPPED, ReloadStep, failures
+from licraft.pool_bodies import Concern
+from licraft.replication.peer_transport import PeerCredentials
+from licraft.server.channels import channels_of
+from licraft.server.license.license_copy import read_license
+from licraft.server.license.next_file import Standing, standing
+from licraft.server.lifecycle import RunningServer
+from licraft.texts import one_line
+
+log = logging.getLogger("licraft")
+
+_LATE_KEYS_S = 1.0
+_EXPIRY_S = 600.0
+_NOT_CONFIGURED = SKIPPED, "not configured"
+_ALERT_STEPS = {
+    **{f"tokens.{role}": "tokens" for role in ROLES},
+    "api.tls": "api_certificate",
+    "peer_tls": "peer_certificates",
+}
+"""The steps whose alerts earlier releases know, too."""
+
+_Result = tuple[str, str]
+"""The result of a step, and its detail."""
+
+
+def check_files(settings: Settings) -> list[str]:
+    """Read the files that a start needs; returns warnings, and raises as a start would."""
+    access = AccessTokens(settings.tokens, settings.data_dir)
+    if (peer := settings.peer_tls) is not None:
+        PeerCredentials(peer.ca, peer.cert, peer.key).check()
+    if (tls := settings.api.tls) is not None:
+        load_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), "api.tls", tls.cert, tls.key)
+    channels_of(settings.notify)
+    _, missing = load_trusted_keys(settings.vendor_keys)
+    alerts = [*likely_mistakes(settings), *open_secrets(settings), *access.alerts()]
+    return [*(each.text for each in alerts), *map(_missing_key, missing)]
+
+
+class ServerFiles:
+    """Keeps a running server in step with the files that its configuration names."""
+
+    def __init__(
+        self,
+        config: Path,
+        settings: Settings,
+        running: RunningServer,
+        api: ApiServer,
+        access: AccessTokens,
+    ) -> None:
+        """`settings` are those of `config` at the start."""
+        self._config = config
+        self._settings = settings
+        self._running = running
+        self._api = api
+        self._access = access
+        self._key_files = settings.vendor_keys
+        self._expiries = Expiries()
+        self._reloading = asyncio.Lock()
+        self._failed: list[Concern] = []
+        """The alerts of the last reload, and of a restart that was refused after it."""
+        self._note_tokens()
+        self._note_certificate()
+        self._note_peer_certificates()
+        self._publish()
+
+    # -- reloading ----------------------------------------------------------------------------
+
+    async def reload(self) -> list[ReloadStep]:
+        """Read all files again. A file that cannot be used keeps its previous content in effect."""
+        async with self._reloading:
+            log.info("SIGHUP or reload: reading the configuration and its files again")
+            # The tokens come first: one may have leaked.
+            steps = self._reload_tokens()
+            steps += [
+                await _run_step("configuration", self._reload_configuration),
+                await _run_step("api.tls", self._reload_certificate),
+                await _run_step("peer_tls", self._reload_peer_certificates),
+                await _run_step("vendor_keys", self._reload_vendor_keys),
+                await _run_step("license_file", self._reload_license),
+            ]
+            for step in steps:
+                log.log(logging.ERROR if step.result == FAILED else logging.INFO, "reload %s", step)
+            self._api.credentials.note_reload(steps)
+            # The license keeper and the token files raise their own alerts for these.
+            self._failed = [
+                _reload_alert(step)
+                for step in failures(steps)
+                if step.name != "license_file" and step.detail not in self._ignored().values()
+            ]
+            self._publish()
+            self._expiries.tell(time.time())
+            return steps
+
+    def _reload_tokens(self) -> list[ReloadStep]:
+        if self._access.valid is None:
+            return [ReloadStep(f"tokens.{role}", *_NOT_CONFIGURED) for role in ROLES]
+        try:
+            errors: dict[str, Exception] = {**self._access.reread()}
+            self._api.accept(self._access.valid)
+            self._note_tokens()
+        except Exception as error:  # noqa: BLE001  # as in `_run_step`
+            errors = dict.fromkeys(ROLES, error)
+        kept = "the access tokens stay as they were"
+        details = self._ignored() | {r: f"{kept}: {_describe(e)}" for r, e in errors.items()}
+        return [
+            ReloadStep(f"tokens.{role}", FAILED if role in details else OK, details.get(role, ""))
+            for role in ROLES
+        ]
+
+    def _ignored(self) -> dict[str, str]:
+        """The warnings about ignored headings, by role."""
+        files = self._access.files
+        texts = {role: "; ".join(a.text for a in file.ignored) for role, file in files.items()}
+        return {role: text for role, text in texts.items() if text}
+
+    async def _reload_configuration(self) -> _Result:
+        try:
+            settings = load_settings(self._config, os.environ)
+        except SettingsError as error:
+            return FAILED, f"the list of vendor keys stays as it was: {_describe(error)}"
+        self._key_files = settings.vendor_keys
+        changed = [
+            field.alias or name
+            for name, field in Settings.model_fields.items()
+            if name != "vendor_keys" and getattr(settings, name) != getattr(self._settings, name)
+        ]
+        return OK, f"changes to {', '.join(changed)} need a restart" if changed else ""
+
+    async def _reload_certificate(self) -> _Result:
+        if self._settings.api.tls is None:
+            return _NOT_CONFIGURED
+        try:
+            await self._api.read_certificate()
+        except SettingsError as error:
+            return FAILED, f"the certificate for programs stays as it was: {_describe(error)}"
+        self._note_certificate()
+        return OK, ""
+
+    async def _reload_peer_certificates(self) -> _Result:
+        if self._settings.peer_tls is None:
+            return _NOT_CONFIGURED
+        try:
+            self._running.read_certificates()
+        except SettingsError as error:
+            return FAILED, f"the certificates of peers stay as they were: {_describe(error)}"
+        self._note_peer_certificates()
+        return OK, ""
+
+    async def _reload_vendor_keys(self) -> _Result:
+        try:
+            keys, missing = load_trusted_keys(self._key_files)
+        except LicenseError as error:
+            return FAILED, f"the vendor keys stay as they were: {_describe(error)}"
+        self._running.server.keeper.reread(keys)
+        return OK, "; ".join(map(_missing_key, missing))
+
+    async def _reload_license(self) -> _Result:
+        """Check the license file; the keeper installs it as soon as the pool has a quorum."""
+        keeper, path = self._running.server.keeper, self._settings.license_file
+        installed = keeper.state.license
+        keeper.reread()
+        if path is None:
+            return _NOT_CONFIGURED
+        text = await asyncio.to_thread(read_license, path)
+        if isinstance(text, TextError):
+            return (SKIPPED, f"{path} does not exist") if text.missing else (FAILED, str(text))
+        try:
+            file = await asyncio.to_thread(parse_license_file, text, keeper.vendor_keys)
+            how = await asyncio.to_thread(standing, file, installed, keeper.vendor_keys)
+            if how is Standing.NEWER and keeper.state.license is installed:
+                await keeper.preview(text)
+        except LicenseError as error:
+            return FAILED, f"{path} was not installed: {_describe(error)}"
+        return {
+            Standing.SAME: (OK, ""),
+            Standing.NEWER: (OK, f"number {file.sequence} is being installed"),
+            Standing.OLDER: (OK, f"number {file.sequence} is older than the pool's, which stays"),
+            Standing.CONTRADICTS: (
+                FAILED,
+                f"the pool has another license file with the number {file.sequence}:"
+                " `licraft license diff` shows how they differ",
+            ),
+        }[how]
+
+    async def watch(self) -> None:
+        """Read missing vendor keys when they appear, and log certificates that expire soon."""
+        expiries_due_s = 0.0
+        while True:
+            if time.monotonic() >= expiries_due_s:
+                expiries_due_s = time.monotonic() + _EXPIRY_S
+                self._expiries.tell(time.time())
+            # Unlike `Path.exists`, this does not raise if a directory is closed to this user.
+            missing = [path for path in self._key_files if not os.path.exists(path)]  # noqa: ASYNC240
+            await asyncio.sleep(_LATE_KEYS_S)
+            if any(map(os.path.exists, missing)):
+                step = await _run_step("vendor_keys", self._reload_vendor_keys)
+                log.log(logging.ERROR if step.result == FAILED else logging.INFO, "%s", step)
+
+    # -- restarting ---------------------------------------------------------------------------
+
+    async def check_restart(self) -> str:
+        """Why the server would not start again with the files as they are now; empty if it would.
+
+        The reason is also logged, and is an alert until the next reload or restart.
+        """
+        try:
+            await asyncio.to_thread(self._check_restart)
+        except Exception as error:  # noqa: BLE001  # Whatever this is, the start would meet it too.
+            reason = _describe(error)
+            text = f"a restart was refused, because the server could not start again: {reason}"
+            log.error("%s", text)
+            others = [each for each in self._failed if each.code != "restart_refused"]
+            self._failed = [*others, alert("restart_refused", text, detail=reason)]
+            self._publish()
+            return reason
+        return ""
+
+    def _check_restart(self) -> None:
+        before, after = self._settings, load_settings(self._config, os.environ)
+        check_files(after)
+        identity = {
+            "pool": before.pool == after.pool,
+            "server": before.server == after.server,
+            "data_dir": os.path.realpath(before.data_dir) == os.path.realpath(after.data_dir),
+        }
+        problems = [
+            f"{key} has changed: change it back, or stop the server and start it on its machine"
+            for key, is_same in identity.items()
+            if not is_same
+        ]
+        problems += _unusable_addresses(before, after)
+        if problems:
+            raise SettingsError(str(self._config), problems)
+
+    # -- what the log, `licraft status` and `deploy` see --------------------------------------
+
+    def _note_tokens(self) -> None:
+        tokens = self._access.valid
+        self._running.server.note_tokens(tokens.admin | tokens.client if tokens else ())
+
+    def _note_certificate(self) -> None:
+        if tls := self._settings.api.tls:
+            ends_s = self._api.certificate_ends_s
+            self._running.server.note_certificate("the certificate in `api.tls`", ends_s)
+            self._expiries.note(f"the certificate in `api.tls` ({tls.cert})", ends_s)
+            text = read_pem("api.tls", "cert", tls.cert)
+            self._api.credentials.certificates["api.tls.cert"] = fingerprint(text)
+
+    def _note_peer_certificates(self) -> None:
+        if tls := self._settings.peer_tls:
+            own_s, authority_s = PeerCredentials(tls.ca, tls.cert, tls.key).ends_s()
+            self._expiries.note(f"this server's peer certificate ({tls.cert})", own_s)
+            self._expiries.note(f"the authority in `peer_tls.ca` ({tls.ca})", authority_s)
+            for key, path in (("cert", tls.cert), ("ca", tls.ca)):
+                text = read_pem("peer_tls", key, path)
+                self._api.credentials.certificates[f"peer_tls.{key}"] = fingerprint(text)
+
+    def _publish(self) -> None:
+        """Raise alerts for the last failure, for likely mistakes, and for exposed secrets."""
+        settings, server = self._settings, self._running.server
+        found = [*likely_mistakes(settings), *open_secrets(settings), *self._access.alerts()]
+        if self._running.copied:
+            text = (
+                f"{server.config.data_dir} was copied since the last start: if that was a backup,"
+                f" {server.name} has forgotten seats that are offline, and may lack the latest"
+                " license and policy"
+            )
+            found.append(alert("data_dir_copied", text, path=str(server.config.data_dir)))
+        for each in found:
+            log.warning("%s", each.text)
+        server.note_files([*self._failed, *found])
+
+
+def _reload_alert(step: ReloadStep) -> Concern:
+    text = f"the reload of `{step.name}` failed: {step.detail}"
+    name = _ALERT_STEPS.get(step.name, step.name)
+    return alert("reload_failed", text, step=name, detail=step.detail)
+
+
+async def _run_step(name: str, step: Callable[[], Awaitable[_Result]]) -> ReloadStep:
+    try:
+        return ReloadStep(name, *await step())
+    except Exception as error:  # noqa: BLE001  # Not even a bug in one step may skip the others.
+        return ReloadStep(name, FAILED, _describe(error))
+
+
+def _describe(error: Exception) -> str:
+    """An error as one line. Only the log has the text of an unexpected one: it may quote a file."""
+    if isinstance(error, LicraftError):
+        return one_line(str(error).replace("\n", "; "))
+    log.error("unexpected error while reading the server's files", exc_info=error)
+    return f"unexpected {type(error).__name__}: see the server's log"
+
+
+def _missing_key(path: Path) -> str:
+    return f"vendor key {path} does not exist yet: copy vendor.pub there"
+
+
+def _unusable_addresses(before: Settings, after: Settings) -> Iterator[str]:
+    """A problem for each new address at which the server could not listen."""
+    own: tuple[HostPort, ...] = before.api.listen, before.peer_address
+    for key, address in (("api.listen", after.api.listen), ("peer_listen", after.peer_address)):
+        if address in own:
+            continue
+        try:
+            family, *_, where = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)[0]
+            socket.create_server(where, family=family).close()
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE or all(address.port != a.port for a in own):
+                yield f"{key}: cannot listen on {address}: {error.strerror}"
