@@ -19,6 +19,7 @@ import click
 from licraft import __version__
 from licraft.cli.common.failures import OK, end_with
 from licraft.cli.common.messages import show_any_letter
+from licraft.cli.common.save_reminder import remind_to_save
 from licraft.cli.old_names import OLD_COMMANDS, OLD_GROUPS, renamed
 
 GROUPS = {
@@ -117,12 +118,20 @@ class Commands(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command that is named, also by an old name; suggest one for a mistyped name."""
         args, options = renamed(args)
+        ctx.meta["licraft.args"] = args
         ctx.token_normalize_func = lambda word: options.get(word, word)
         meant = {name: name for name in COMMANDS} | OLD_GROUPS | OLD_COMMANDS | _GUESSES
         mistyped = args[0] not in COMMANDS and not ctx.resilient_parsing
         if mistyped and (near := get_close_matches(args[0], meant, 1)):
             ctx.fail(f"No such command '{args[0]}'. Did you mean '{meant[near[0]]}'?")
         return super().resolve_command(ctx, args)
+
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run a command; if it has outdated the pool's backup, ask for a new one."""
+        status = super().invoke(ctx)
+        if not status:
+            remind_to_save(ctx.meta.get("licraft.args", ()))
+        return status
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands for `--help`, without importing any."""

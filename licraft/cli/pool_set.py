@@ -8,7 +8,7 @@ from typing import Any, get_args
 import click
 
 from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import printable
+from licraft.cli.common.output import printable, say
 from licraft.cli.common.types import Duration
 from licraft.pool_bodies import MAX_TTL_S, Topic
 from licraft.values import shown_duration
@@ -53,7 +53,8 @@ def set_pool(
 
     Programs get a new ttl with their next heartbeat, and keep their seats. With a long one they
     outlast a reboot of all servers; but the seats of a crashed program, and new seats after a loss
-    of power, take as long to come. License codes stay bound to the pool's own name.
+    of power, take as long to come. License codes stay bound to the pool's own name. Save the
+    pool after changing the ttl: a restore waits for the ttl in its backup.
 
     Denials, `licraft why` and the page name the contact. That of the whole pool is also shown to
     people who have no token.
@@ -89,6 +90,11 @@ def set_pool(
         if given is not None:
             lines.append(f"{what}: {', '.join(given) or 'none'}")
     pool.print(settings, "\n".join(map(printable, lines)))
+    if ttl is not None:
+        say(
+            "save the pool again with `licraft pool save`: a restore waits only for the ttl in its"
+            " backup, and could otherwise grant seats that are still in use"
+        )
 
 
 def _listed(text: str | None) -> list[Any] | None:

@@ -17,13 +17,14 @@ import click
 
 from licraft.cli.common.consent import ask_at_terminal, yes_option
 from licraft.cli.common.failures import DENIED
-from licraft.cli.common.options import PoolOptions, pool_options, read_token
+from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import print_json, printable, say
 from licraft.cli.common.types import Duration
 from licraft.cli.server_list import list_servers
 from licraft.cli.server_reload import reload_server
 from licraft.errors import PoolUnavailable
-from licraft.wire import ServerAnswer, ServerView
+from licraft.values import shown_duration
+from licraft.wire import PoolView, ServerAnswer, ServerView
 
 if TYPE_CHECKING:
     from licraft.cli.common.next_steps import Step
@@ -68,8 +69,7 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path) -> None:
     except ValueError as fault:
         raise click.UsageError(str(fault)) from None
     token = directory / "admin.token"
-    if pool.token is None and token.exists():
-        pool.token = read_token(token)
+    pool.use_directory(directory)
     with pool.client() as client:
         seen = client.pool()
         present = tuple(
@@ -93,6 +93,8 @@ def add(pool: PoolOptions, name: str, address: str, directory: Path) -> None:
             look += f" --token-file {path(directory, token.name)}"
         if pool.ca:
             look += f" --ca {path(pool.ca.parent, pool.ca.name)}"
+        elif planned.https:
+            look += f" --ca {path(directory, 'ca.crt')}"
         print_steps(_steps(directory, planned, look, [server.name for server in present]))
 
 
@@ -145,8 +147,8 @@ def remove(pool: PoolOptions, name: str, wait: bool, directory: Path | None, yes
     """
     from licraft.configuration.pool_folder import REMOVED, put_aside
 
-    if directory and pool.token is None and (directory / "admin.token").exists():
-        pool.token = read_token(directory / "admin.token")
+    if directory:
+        pool.use_directory(directory)
     if not yes:
         ask_at_terminal(f"Remove {name} for good? No server can have this name again.")
     with pool.client() as client:
@@ -254,7 +256,7 @@ def _watch(
     name = change.name
     deadline_s = float("inf") if timeout_s is None else time.monotonic() + timeout_s
     server = ServerView(name, "follower", change.state, "", 0, None, in_use=0, allocated=1)
-    said = ""
+    said = explained = ""
     while True:
         try:
             seen = client.pool()
@@ -265,6 +267,9 @@ def _watch(
                 return _removed(name)
             if seen.leader is not None and seen.applied_index >= change.index:
                 server = next((s for s in seen.servers if s.name == name), _removed(name))
+            if server.state == "removing" and not quiet and _removal_wait(name, seen) != explained:
+                explained = _removal_wait(name, seen)
+                say(explained)
             news = (
                 f"{name} is {server.state}: {server.allocated} seats left, {server.in_use} in use"
             )
@@ -274,6 +279,19 @@ def _watch(
             say(news)
             said = news
         time.sleep(min(_LOOK_S, max(0.0, deadline_s - time.monotonic())))
+
+
+def _removal_wait(name: str, seen: PoolView) -> str:
+    """How long a removal takes, and why."""
+    wait = shown_duration(max(seen.ttl, seen.former_ttl))
+    source = "the ttl before its last change" if seen.former_ttl else "the pool's ttl"
+    # Servers of the first releases do not report their ttl.
+    duration = f"up to about {wait} ({source})" if seen.ttl else source
+    return (
+        f"waiting for {duration}: clients"
+        f" that got seats from {name} may use them that long without a heartbeat."
+        " The removal continues if you interrupt this command."
+    )
 
 
 def _removed(name: str) -> ServerView:

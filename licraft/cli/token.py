@@ -79,7 +79,8 @@ def new(role: str, directory: Path, ca: Path | None) -> None:
     click.echo(
         f"Give {'programs' if role == 'client' else 'administrators'} the new token:"
         f" head -n 1 {path(file.parent, file.name)}\n`licraft token users` shows who still uses"
-        f" the old one, and `licraft token forget {role}` ends it."
+        f" the old one, and `licraft token forget {role}` ends it.\n"
+        "Save the pool again with `licraft pool save`: an older backup lacks the new token."
     )
 
 

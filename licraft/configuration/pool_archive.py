@@ -1,140 +1,165 @@
-"""The file of `licraft pool save`: the folder of a pool, and the state of its servers.
+"""Reads and writes the file of `licraft pool save`, a gzipped tar archive.
 
-In it `pool/` has the files of the folder, and `saved/` the answers of the running pool.
+`pool/` has the files of the pool's directory, `saved/` has the state from the running servers, and
+`saved/usage/` has the usage log, which may be larger than memory.
 """
 
 from __future__ import annotations
 
+import gzip
+import hashlib
 import os
+import shutil
 import tarfile
 import tempfile
 import time
 import zlib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path
+from typing import IO
 
-from licraft.configuration.loading import parse_settings
-from licraft.configuration.pool_files import ListedServer, needs_empty, with_servers
 from licraft.errors import SettingsError
 
-SECRET = "pool.secret"
-FOLDER, KNOWN, USAGE = "pool/", "saved/", "saved/usage/"
-_PRIVATE, _OPEN = 0o600, 0o644
+FOLDER, STATE, USAGE = "pool/", "saved/", "saved/usage/"
+PREVIOUS = ".previous"
+"""The suffix of the backup that the last save replaced."""
+
+_PRIVATE = 0o600
 _PART_BYTES = 512 * 1024
+_MAX_LINE_BYTES = 2 * 1024 * 1024
+"""A longer line of the usage log is damage, and would not fit into a request."""
+_UNREADABLE = (OSError, EOFError, tarfile.TarError, zlib.error)
+
+
+@dataclass(frozen=True, slots=True)
+class SavedFile:
+    """The content and the permission bits of a file."""
+
+    data: bytes
+    mode: int = _PRIVATE
 
 
 @dataclass(frozen=True, slots=True)
 class PoolArchive:
-    """A saved pool: the files of its folder, and those from its servers but the usage log."""
+    """A backup without its usage log; `folder` has the files by their relative paths."""
 
-    folder: dict[str, bytes] = field(default_factory=dict)
-    known: dict[str, bytes] = field(default_factory=dict)
-    private: frozenset[str] = frozenset()
-    """The files of the folder that others may not read."""
-
-    def configurations(self) -> list[str]:
-        """The names of the servers whose configuration is there."""
-        return [name.removesuffix(".yaml") for name in self.folder if name.endswith(".yaml")]
+    folder: dict[str, SavedFile]
+    state: dict[str, bytes]
 
 
-def write_archive(
-    path: Path, folder: Path, known: Mapping[str, bytes], usage: tuple[str, Iterable[bytes]]
-) -> None:
-    """Write a file for its owner alone, in the place of the one before; raises OSError.
+def write_archive(path: Path, archive: PoolArchive, usage: Iterable[tuple[str, bytes]]) -> None:
+    """Write a backup, read it back, and only then put it in place; raises OSError.
 
-    `usage` is the name of the usage log, and its lines, which may be more than memory holds.
+    `usage` has the names and contents of the usage log's files. A file that is replaced is kept
+    with the suffix `PREVIOUS`.
     """
-    aside = path.with_name(f"{path.name}.new")
-    aside.unlink(missing_ok=True)
-    descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _PRIVATE)
+    descriptor, name = tempfile.mkstemp(".new", f".{path.name[:100]}.", path.parent)
+    aside, written = Path(name), hashlib.sha256()
     try:
-        with (
-            os.fdopen(descriptor, "wb") as file,
-            tarfile.open(fileobj=file, mode="w:gz", dereference=True) as archive,
-            tempfile.TemporaryFile(dir=path.parent) as lines,
-        ):
-            for entry in sorted(folder.iterdir()):
-                if entry.is_file() and entry.resolve() not in (path.resolve(), aside.resolve()):
-                    archive.add(entry, FOLDER + entry.name)
-            for name, data in known.items():
-                archive.addfile(_described(KNOWN + name, len(data)), BytesIO(data))
-            name, parts = usage
-            lines.writelines(parts)
-            size = lines.tell()
-            lines.seek(0)
-            archive.addfile(_described(USAGE + name, size), lines)
+        with os.fdopen(descriptor, "wb") as file:
+            with tarfile.open(fileobj=file, mode="w:gz", compresslevel=6) as tar:
+                for name, saved in archive.folder.items():
+                    _add(tar, FOLDER + name, saved)
+                for name, data in archive.state.items():
+                    _add(tar, STATE + name, SavedFile(data))
+                for name, data in usage:
+                    _add(tar, USAGE + name, SavedFile(data))
+                    written.update(data)
+            file.flush()
+            os.fsync(file.fileno())
+            # Verify what the disk has, not what the page cache has.
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        if _read(aside) != (archive, written.digest()):
+            raise SettingsError(str(path), ["was not replaced: the new backup reads back wrong"])
+        _keep_previous(path)
         aside.replace(path)
+        _sync(path.parent)
     finally:
         aside.unlink(missing_ok=True)
 
 
-def _described(name: str, size: int) -> tarfile.TarInfo:
-    described = tarfile.TarInfo(name)
-    described.size, described.mode, described.mtime = size, _PRIVATE, int(time.time())
-    return described
-
-
 def read_archive(path: Path) -> PoolArchive:
-    """Read a file of `write_archive`; raises SettingsError if it is another one."""
-    folder: dict[str, bytes] = {}
-    known: dict[str, bytes] = {}
-    private = set()
+    """Read a backup and verify its checksum; raises SettingsError if it is damaged or none."""
+    archive, _ = _read(path)
+    if not archive.folder or not archive.state:
+        raise SettingsError(str(path), ["expected a file that `licraft pool save` wrote"])
+    return archive
+
+
+def usage_in(path: Path) -> Generator[bytes, None, None]:
+    """The usage log of a backup, in parts of whole lines that each fit into a request."""
+    with _opened(path) as members:
+        for entry, file in members:
+            while entry.name.startswith(USAGE) and (lines := file.readlines(_PART_BYTES)):
+                if part := b"".join(line for line in lines if len(line) <= _MAX_LINE_BYTES):
+                    yield part
+
+
+def is_archive(path: Path) -> bool:
+    """Whether a file begins like a backup, even if the rest of it is missing."""
+    with suppress(*_UNREADABLE), tarfile.open(path, "r|gz") as tar:
+        first = tar.next()
+        return first is not None and f"{first.name}/".startswith(FOLDER)
+    return False
+
+
+def _add(tar: tarfile.TarFile, name: str, saved: SavedFile) -> None:
+    entry = tarfile.TarInfo(name)
+    entry.size, entry.mode, entry.mtime = len(saved.data), saved.mode, int(time.time())
+    tar.addfile(entry, BytesIO(saved.data))
+
+
+def _read(path: Path) -> tuple[PoolArchive, bytes]:
+    """Read a whole backup; also returns the SHA-256 of its usage log."""
+    archive, usage = PoolArchive({}, {}), hashlib.sha256()
+    with _opened(path) as members:
+        for entry, file in members:
+            if {"", ".", ".."} & set(entry.name.split("/")):
+                raise tarfile.TarError(f"it has the unsafe path {entry.name!r}")
+            if entry.name.startswith(USAGE):
+                while data := file.read(_PART_BYTES):
+                    usage.update(data)
+            elif entry.name.startswith(FOLDER):
+                archive.folder[entry.name.removeprefix(FOLDER)] = SavedFile(file.read(), entry.mode)
+            elif entry.name.startswith(STATE):
+                archive.state[entry.name.removeprefix(STATE)] = file.read()
+    return archive, usage.digest()
+
+
+@contextmanager
+def _opened(path: Path) -> Iterator[Iterator[tuple[tarfile.TarInfo, IO[bytes]]]]:
+    """Iterate over the regular files of an archive; raises SettingsError if it is damaged."""
     try:
-        with tarfile.open(path, "r:gz") as archive:
-            for entry in archive:
-                place, _, name = entry.name.rpartition("/")
-                file = archive.extractfile(entry) if entry.isfile() else None
-                if file is None or not name or f"{place}/" not in (FOLDER, KNOWN):
-                    continue
-                (folder if f"{place}/" == FOLDER else known)[name] = file.read()
-                if not entry.mode & 0o004:
-                    private.add(name)
-    except (OSError, EOFError, tarfile.TarError, zlib.error) as fault:
+        with gzip.open(path) as stream, tarfile.open(fileobj=stream, mode="r:") as tar:
+            files = ((entry, tar.extractfile(entry)) for entry in tar if entry.isfile())
+            yield ((entry, file) for entry, file in files if file is not None)
+            while stream.read(_PART_BYTES):  # tarfile stops short of gzip's checksum.
+                pass
+    except _UNREADABLE as fault:
         reason = fault.strerror if isinstance(fault, OSError) and fault.strerror else str(fault)
         raise SettingsError(str(path), [f"cannot be read: {reason}"]) from fault
-    if not folder or not known:
-        raise SettingsError(str(path), ["expected a file that `licraft pool save` wrote"])
-    return PoolArchive(folder, known, frozenset(private))
 
 
-def usage_in(path: Path) -> Iterator[bytes]:
-    """The usage log in a file that `read_archive` has read, many whole lines at a time."""
-    with tarfile.open(path, "r:gz") as archive:
-        for entry in archive:
-            if entry.name.startswith(USAGE) and (file := archive.extractfile(entry)) is not None:
-                while lines := file.readlines(_PART_BYTES):
-                    yield b"".join(lines)
+def _keep_previous(path: Path) -> None:
+    """Give an existing file a second name, so that `path` itself is never missing."""
+    if not path.exists() or not path.stat().st_size:
+        return
+    previous = path.with_name(path.name + PREVIOUS)
+    previous.unlink(missing_ok=True)
+    try:
+        os.link(path, previous)
+    except OSError:  # Some network file systems have no hard links.
+        previous.touch(_PRIVATE)
+        shutil.copyfile(path, previous)
+        _sync(previous)
 
 
-def write_folder(archive: PoolArchive, folder: Path, servers: Sequence[ListedServer]) -> list[str]:
-    """Write the folder of a saved pool anew; returns the files that are left out.
-
-    The configurations name the `servers` that the pool had in the end, and have them form a new
-    one. License files that servers would offer are left out: the pool gets its license last.
-    Raises SettingsError, with nothing written, if the folder is not empty.
-    """
-    files, offered = dict(archive.folder), set()
-    for server in servers:
-        name = f"{server.name}.yaml"
-        text = with_servers(files[name].decode("utf-8", "replace"), servers)
-        place = folder.absolute()
-        settings = parse_settings(text, source=name, folder=place, environ={})
-        if settings.license_file is not None and settings.license_file.parent == place:
-            offered.add(settings.license_file.name)
-        if settings.pool_secret is None and SECRET in files:
-            text = f"{text.rstrip()}\n\npool_secret: {SECRET}\n"
-        files[name] = text.encode()
-    left_out = sorted(offered & files.keys())
-    # Without this, `licraft deploy` would start the servers that were removed.
-    for name in set(archive.configurations()) - {server.name for server in servers}:
-        if f"{name}.crt" in files:
-            files[f"{name}.yaml.removed"] = files.pop(f"{name}.yaml")
-    with needs_empty(folder):
-        for name in files.keys() - offered:
-            mode = _PRIVATE if name in archive.private else _OPEN
-            descriptor = os.open(folder / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-            with os.fdopen(descriptor, "wb") as file:
-                file.write(files[name])
-    return left_out
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)

@@ -79,8 +79,8 @@ def _paths(key: str, value: object) -> Iterator[tuple[str, Path]]:
         for name, field in type(value).model_fields.items():
             yield from _paths(f"{key}.{field.alias or name}".lstrip("."), getattr(value, name))
     elif isinstance(value, list | dict):
-        for name, item in value.items() if isinstance(value, dict) else enumerate(value):
-            yield from _paths(f"{key}.{name}", item)
+        for index, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _paths(f"{key}.{index}", item)
 
 
 def read_servers(folder: Path) -> list[FolderServer]:

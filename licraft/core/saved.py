@@ -47,6 +47,7 @@ def saved_part(state: PoolState) -> PoolState:
         public_names=state.public_names,
         muted=state.muted,
         mail_to=state.mail_to,
+        old_ca_expires=state.old_ca_expires,
         rights=rights,
         kept=kept,
         bookings={

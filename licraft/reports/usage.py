@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from operator import itemgetter
 
 from licraft.monitoring.events import LINGERING
 from licraft.people import common_part
@@ -79,6 +81,10 @@ class Usage:
         """The askers that have got no seats since a denial."""
         self._missed: dict[str, int] = {}
         """The last time at which events of a server were missed."""
+        self._active: Line | None = None
+        """The latest grant or end of a checkout."""
+        self._interruptions: dict[str, list[tuple[int, int]]] = {}
+        """By server: when it went down or came up, and when the pool was last active before."""
         self._uses: dict[str, FeatureUse] = {}
         self._shares: dict[tuple[str, str], FeatureUse] = {}
         self.licensed = LicensedSeats()
@@ -114,6 +120,8 @@ class Usage:
                 self._hold_summed(line)
             else:
                 self._follow_rare(line, self._ms(line.time))
+                continue
+            self._active = line
         return line.time if line else None
 
     def report(
@@ -182,13 +190,10 @@ class Usage:
         if line.kind == "denied":
             self._deny(line, asked_ms(line, now))
         elif line.kind in ("moved", "adopted"):
-            known = self._open.get(line.checkout)
-            if known is not None:
-                known.server = line.server
-            else:
-                self._open[line.checkout] = line
-                if not self._missed:  # It was granted before the log begins.
-                    line.time = min(line.time, self._period.begin)
+            self._follow_move(line)
+        elif line.kind == "server" and self._active is not None:
+            interruption = now, self._ms(self._active.time)
+            self._interruptions.setdefault(line.other, []).append(interruption)
         elif line.kind == "license":
             self.licensed.change(now, line.licensed)
         elif line.kind == "offline":
@@ -205,6 +210,15 @@ class Usage:
                 self.gaps.append(line.text)
             if len(self._open) > MOST_OPEN:
                 self._end_missed()
+
+    def _follow_move(self, line: Line) -> None:
+        known = self._open.get(line.checkout)
+        if known is not None:
+            known.server = line.server
+        else:
+            self._open[line.checkout] = line
+            if not self._missed:  # It was granted before the log begins.
+                line.time = min(line.time, self._period.begin)
 
     def _follow_offline(self, line: Line, now: int) -> None:
         """Note that seats are used offline from now on or, if there is a reason, no more."""
@@ -259,13 +273,26 @@ class Usage:
             self._share(line).hold_summed(summed)
 
     def _end_missed(self) -> None:
-        """Count the checkouts whose end was missed: for the usual time."""
+        """Count the checkouts whose end was missed: for the usual time, or as long as known."""
         over = [id for id, grant in self._open.items() if not self._goes_on(id, grant)]
         features = {self._open[id].feature for id in over}
         usual = {feature: self._use(feature).usual_ms() for feature in features}
         for id in over:
             grant = self._open.pop(id)
-            self._end(grant, self._ms(grant.time) + usual[grant.feature])
+            usual_end = self._ms(grant.time) + usual[grant.feature]
+            self._end(grant, max(usual_end, self._held_until(grant)))
+
+    def _held_until(self, grant: Line) -> int:
+        """Until when the log shows that a checkout without an end was held.
+
+        Unless events were missed, it can only have been lost with its server's record.
+        """
+        start = self._ms(grant.time)
+        if self._missed.get(grant.server, -math.inf) >= start:
+            return start
+        interruptions = self._interruptions.get(grant.server, ())
+        first = bisect_right(interruptions, start, key=itemgetter(0))
+        return interruptions[first][1] if first < len(interruptions) else start
 
     def _end_all(self) -> None:
         """Count the checkouts that are still held: until now."""

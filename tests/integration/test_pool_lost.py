@@ -1,9 +1,9 @@
 """All machines of a pool are lost, and it goes on from the file of `licraft pool save`."""
 
 import json
+import shutil
 import stat
 import tarfile
-from shutil import copy
 
 import httpx
 import pytest
@@ -55,7 +55,7 @@ def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
         (folder / "pool.secret").unlink()  # Older releases did not make it.
         done = run(pool, tmp_path, "pool", "save", str(file), "--dir", str(folder), *at)
         assert "pool.secret is missing" in done.stderr
-        copy(folder / "data/gamma/pool.secret", folder)
+        shutil.copy(folder / "data/gamma/pool.secret", folder)
         done = run(pool, tmp_path, "pool", "save", str(file), "--dir", str(folder), *at)
         assert "lock it away" in done.stdout
         assert not done.stderr
@@ -122,3 +122,17 @@ def test_the_folder_has_the_servers_that_the_pool_had_in_the_end(make_pool, tmp_
     assert "nothing is overwritten" in done.stderr
     done = run(pool, tmp_path, "pool", "restore", str(folder / "ca.crt"), status=2)
     assert "cannot be read" in done.stderr
+
+
+def test_the_restore_names_an_old_server_that_still_runs(make_pool, tmp_path):
+    pool = make_pool({"cad": 5})
+    assert pool.licraft("pool", "save", "acme.tgz").returncode == 0
+    pool.kill("beta", "gamma")
+    wait_for(lambda: pool.get("alpha", "/v1/pool")["leader"] is None, 30, "no quorum")
+    done = pool.licraft("pool", "restore", "acme.tgz")
+    assert done.returncode == 2
+    assert "alpha still runs with the data of a licensed pool" in done.stderr
+    shutil.rmtree(pool.directory / "data/beta")
+    pool.start("beta")
+    wait_for(lambda: not pool.running("beta"), 30, "the empty server exits")
+    assert "To restore a backup instead, first stop every" in pool.logs()

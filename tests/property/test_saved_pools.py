@@ -1,19 +1,29 @@
 """A new pool goes on from any state that a lost one can have had, and grants no seat too many."""
 
+from random import Random
+
+import pytest
+from any_commands.walk import Walk
 from hypothesis import given
+from msgspec import json
 from support.pools import NAMES, form
 from support.profiles import examples
 from support.strategies import histories
 
+from licraft.cli.common.backups import read_backup
+from licraft.configuration.pool_archive import PoolArchive, SavedFile, usage_in, write_archive
+from licraft.core import saved_parts
 from licraft.core.apply import apply
 from licraft.core.codec import decode_state, encode_state
 from licraft.core.commands import Entry, InstallLicense, ServerUp
 from licraft.core.invariants import check
 from licraft.core.outcomes import Effect
 from licraft.core.saved import saved_part
-from licraft.core.site_commands import RestorePool
+from licraft.core.saved_parts import encode_saved, split_saved
+from licraft.core.site_commands import RestorePart, RestorePool
 from licraft.core.state import PoolState
 from licraft.core.versions import KNOWN
+from licraft.wire import SavedPool
 
 
 def commit(state, *commands):
@@ -42,3 +52,52 @@ def test_a_new_pool_goes_on_from_any_state(log):
     for name, seats in lost.table.features.items():
         if seats.own_target and name in new.table.features:
             assert new.table.features[name].own_target
+
+
+def empty_pool():
+    state = PoolState()
+    commit(state, form(), *(ServerUp(name, 1, 0.8, "nonce", KNOWN) for name in NAMES))
+    return state
+
+
+def through_an_archive(saved, path, random):
+    """Write a backup with random files and a random usage log, and read it."""
+    names = ["alpha.yaml", "vendors/ä b.pub", "external/" + "long/" * 40 + "key"]
+    files = {n: SavedFile(random.randbytes(random.randrange(99)), 0o640) for n in names}
+    usage = [(f"usage-{n}", b"%f\n" % random.random() * random.randrange(9)) for n in range(3)]
+    body = SavedPool(saved.pool, "2027-01-15T08:00:00Z", encode_saved(saved))
+    state = {"state.json": json.encode(body), "license.yaml": b"", "policy.yaml": b""}
+    write_archive(path, PoolArchive(files, state), usage)
+    backup = read_backup(path)
+    assert backup.folder.files == files
+    assert b"".join(usage_in(path)) == b"".join(data for _, data in usage)
+    return backup.state
+
+
+def content(state):
+    """What a restore brings, without the log indexes of the new pool."""
+    bookings = {job: (b.features, b.until_s, b.held) for job, b in state.bookings.items()}
+    return state.table, state.kept, bookings, state.rights.held, state.contacts, state.ttl_s
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_a_random_pool_is_restored_from_its_archive_in_parts_as_in_one(seed, tmp_path, monkeypatch):
+    monkeypatch.setattr(saved_parts, "_ONE_LINE_BYTES", seed % 2 * 10**6)
+    walk, random = Walk(seed), Random(seed)
+    for _ in range(6):
+        walk.go(50)
+        saved = through_an_archive(saved_part(walk.state), tmp_path / "acme.tgz", random)
+        assert saved == saved_part(walk.state)
+        whole, pieced = empty_pool(), empty_pool()
+        assert commit(whole, RestorePool(saved)) == [Effect.DONE]
+
+        head, *parts = [part for part, _ in split_saved(saved, random.randrange(600))]
+        for count in (random.randint(0, len(parts)), len(parts)):  # Interrupted, then repeated.
+            assert commit(pieced, RestorePool(head, None, len(parts))) == [Effect.DONE]
+            index = pieced.index
+            for number, part in enumerate(parts[:count], start=1):
+                assert commit(pieced, InstallLicense(walk.state.license)) == [Effect.REFUSED]
+                command = RestorePart(index, len(parts) - number, part)
+                assert commit(pieced, command, command) == [Effect.DONE, Effect.NONE]
+        assert content(pieced) == content(whole)
+        assert pieced.restore_parts == 0

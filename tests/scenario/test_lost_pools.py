@@ -1,11 +1,17 @@
 """A new pool goes on from what was saved of one whose servers are all lost."""
 
+import asyncio
+from datetime import datetime
+
 import msgspec
 import pytest
 
 from licraft.bookings import BookingRequest
+from licraft.core.kept import Kept, KeptFor
+from licraft.core.saved_parts import decode_saved, encode_saved
 from licraft.offline.bodies import OfflineRenewal, OfflineRequest, OfflineReturn
 from licraft.offline.ticket import opened
+from licraft.server.log.requester import REQUESTER, Requester
 from licraft.testing import InProcessPool, run_virtual
 from licraft.wire import (
     AllocationsRequest,
@@ -154,3 +160,78 @@ async def test_a_machine_gives_seats_back_that_it_has_taken_before_or_after_the_
             key = opened(seat.ticket)[0].key
             assert await leader.return_offline(seat.id, OfflineReturn(key)) is None
         assert await granted(pool) == 9
+
+
+def enlarged(saved, count):
+    """The same backup with more offline seats, of 2 KB each."""
+    state = decode_saved(saved.state)
+    until_s, client = state.time_s + 86_400, ("c" * 256, "ü" * 256, "ñ" * 256, 1, "é" * 256)
+    for number in range(count):
+        state.kept[f"k{number}"] = Kept(KeptFor.OFFLINE, "cad", 1, client, until_s, until_s)
+    return msgspec.structs.replace(saved, state=encode_saved(state))
+
+
+async def test_a_restore_in_parts_accepts_no_license_until_it_is_repeated_to_its_end(lost):
+    large = enlarged(lost, 2500)  # More than one command of the log can hold.
+    async with InProcessPool() as pool:
+        await pool.until(pool.serving)
+        REQUESTER.set(Requester("ann", "10.0.0.9"))
+        server, reached = pool.server("beta"), asyncio.Event()
+        server.replicated.on_applied.append(lambda _: server.state.kept and reached.set())
+        restoring = asyncio.create_task(server.restore(large))
+        await reached.wait()
+        restoring.cancel()
+        await pool.advance(1)
+        assert 0 < len(server.state.kept) < 2500
+        refused = await pool.server("alpha").install_license(pool.license_text({"cad": 2520}))
+        assert "run `licraft pool restore` again" in refused.detail
+
+        assert await pool.server("gamma").restore(large) is None
+        await pool.install({"cad": 2520})
+        assert await granted(pool) == 11
+        assert sum(r.what.startswith("restore") for r in server.audit(0).records) == 2
+        assert len(decode_saved((await server.saved()).state).kept) == 2502
+        assert (await server.saved_settings.preview(large)).changes == []
+
+
+async def test_more_retired_seats_than_one_code_has_are_restored():
+    async with InProcessPool() as pool:
+        await pool.install({"cad": 1})
+        saved = await pool.server("alpha").saved()
+    state = decode_saved(saved.state)
+    state.table.features["cad"].retired = 1_500_000
+    async with InProcessPool() as pool:
+        await pool.until(pool.serving)
+        saved = msgspec.structs.replace(saved, state=encode_saved(state))
+        assert await pool.server("alpha").restore(saved) is None
+
+
+async def lag_s(pool):
+    """By how much an audit record and a backup are dated before the wall clock of beta."""
+    REQUESTER.set(Requester("ann", "10.0.0.9"))
+    server = pool.server("alpha")
+    await server.add_allocations("cad", AllocationsRequest(-1))
+    times = server.audit(0).records[-1].time, (await server.saved()).time
+    return [pool.clocks["beta"].wall() - datetime.fromisoformat(t).timestamp() for t in times]
+
+
+async def test_records_have_the_real_time_after_an_outage_and_the_pool_clock_stays_careful():
+    async with InProcessPool() as pool:
+        await pool.install({"cad": 20})
+        await pool.advance(5)
+        for name in pool.running:
+            pool.crash(name)
+        await pool.advance(3600)
+        for name in pool.clocks:
+            pool.start(name)
+        await pool.until(pool.serving)
+        assert await lag_s(pool) == pytest.approx([0, 0], abs=3)
+        assert pool.clocks["beta"].wall() - pool.server("alpha").state.time_s > 3500
+
+
+async def test_one_wrong_clock_does_not_date_records():
+    async with InProcessPool() as pool:
+        await pool.install({"cad": 20})
+        pool.clocks["alpha"].set_wall(pool.clocks["alpha"].wall() + 40 * 86_400)
+        await pool.advance(5)
+        assert await lag_s(pool) == pytest.approx([0, 0], abs=3)

@@ -11,11 +11,13 @@ from contextlib import suppress
 
 TYPE_CHECKING = False  # As in `messages`.
 if TYPE_CHECKING:
+    import ssl
     from pathlib import Path
 
     from licraft.client import Client
 
 DEFAULT_URL = "http://127.0.0.1:7700"
+AUTHORITIES = ("ca.crt", "ca-both.crt")
 _FEW = 10
 _USUAL = re.compile(r"http://[a-z0-9.-]*[a-z0-9]:([1-9][0-9]{1,3}|[1-5][0-9]{4})")
 """A server as most sites write it, which needs no further look."""
@@ -31,16 +33,39 @@ class PoolOptions:
         self.as_json = as_json
         self.ca = ca
         self.token = token
+        self.verify: ssl.SSLContext | Path | None = ca
 
     def at(self, *urls: str) -> PoolOptions:
         """The same options for other servers."""
-        return PoolOptions(urls, self.as_json, self.ca, self.token)
+        other = PoolOptions(urls, self.as_json, self.ca, self.token)
+        other.verify = self.verify
+        return other
+
+    def use_directory(self, directory: Path) -> None:
+        """Default to the admin token and the certificate authorities in a pool's directory."""
+        if self.token is None and (directory / "admin.token").exists():
+            self.token = read_token(directory / "admin.token")
+        for name in AUTHORITIES:
+            with suppress(OSError):
+                self.trust((directory / name).read_bytes())
+
+    def trust(self, pem: bytes) -> None:
+        """Trust a certificate authority besides those of the system, unless --ca was given."""
+        import ssl
+
+        if self.ca is not None:
+            return
+        if not isinstance(self.verify, ssl.SSLContext):
+            self.verify = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            self.verify.load_default_certs()
+        with suppress(ValueError, ssl.SSLError):
+            self.verify.load_verify_locations(cadata=pem.decode("ascii", "ignore"))
 
     def client(self) -> Client:
         """A client of the pool; use it with `with`."""
         from licraft.client import Client
 
-        return Client(self.urls, self.token, verify=self.ca)
+        return Client(self.urls, self.token, verify=self.verify)
 
     def print(self, answer: object, text: str) -> None:
         """Print the pool's answer as JSON if that was asked for, or else `text`."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -57,7 +57,7 @@ def from_folders(folders: Iterable[Path]) -> UsageLogs:
             last = b"\n".join(UsageFiles(found).last(_TRIED))
         except OSError as fault:
             raise NotPossible(f"{fault.filename}: {fault.strerror}") from None
-        known = [*_times(next(between(found, "", ""), b"")), *_times(last)]
+        known = [*times_in(next(between(found, "", ""), b"")), *times_in(last)]
         if not known:
             raise NotPossible(
                 f"{folder}: there is no usage log; give a copy of the folder `usage` in the data"
@@ -70,15 +70,23 @@ def from_folders(folders: Iterable[Path]) -> UsageLogs:
 
 def from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     """The log from the time `begin` on, of a server whose log goes back as far as possible."""
-    now = datetime.now(UTC)
     with pool.client() as client:
         features = client.features()
         listed, offline = client.authorizations(), _offline(client)
+    seats = {feature.feature: feature.deployed for feature in features}
+    licensed = {feature.feature: feature.entitled for feature in features}
+    held = held_seats(listed, offline)
+    return replace(longest_log(pool, begin), held=held, seats=seats, licensed=licensed)
+
+
+def longest_log(pool: PoolOptions, begin: datetime) -> UsageLogs:
+    """Like `from_pool`, but without the present checkouts and seats."""
+    now = datetime.now(UTC)
     begun: dict[str, datetime] = {}
     faults = []
     for url in pool.urls:
         try:
-            begun[url] = min(_times(next(_lines(pool, url, ""), b"")), default=now)
+            begun[url] = min(times_in(next(_lines(pool, url, ""), b"")), default=now)
         except PoolUnavailable as fault:
             faults.append(str(fault))
             continue
@@ -88,9 +96,7 @@ def from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
         raise PoolUnavailable("; ".join(faults))
     url = min(begun, key=begun.__getitem__)
     log = _lines(pool, url, begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"))
-    seats = {feature.feature: feature.deployed for feature in features}
-    licensed = {feature.feature: feature.entitled for feature in features}
-    return UsageLogs(begun[url], now, [log], held_seats(listed, offline), seats, licensed)
+    return UsageLogs(begun[url], now, [log])
 
 
 def _offline(client: Client) -> list[OfflineView]:
@@ -103,25 +109,39 @@ def _offline(client: Client) -> list[OfflineView]:
 
 def _lines(pool: PoolOptions, url: str, begin: str) -> Iterator[bytes]:
     """The lines of one server's log, many at a time; raises PoolUnavailable."""
+    from urllib.parse import quote
+
+    from licraft.server.events.usage_files import whole_lines
+
+    return whole_lines(
+        download(pool, url, "/v1/usage" + (f"?from={quote(begin)}" if begin else ""))
+    )
+
+
+def download(pool: PoolOptions, url: str, path: str) -> Iterator[bytes]:
+    """The body of one server's response to a GET, in chunks; raises PoolUnavailable."""
     from http.client import HTTPConnection, HTTPException, HTTPSConnection
-    from urllib.parse import quote, urlsplit
+    from urllib.parse import urlsplit
 
     from licraft.client.transport import tls_context
-    from licraft.server.events.usage_files import whole_lines
 
     headers = {"authorization": f"Bearer {pool.token}"} if pool.token else {}
     parts = urlsplit(url)
     http = HTTPConnection(parts.netloc, timeout=_CONNECT_S)
     if parts.scheme == "https":
-        http = HTTPSConnection(parts.netloc, timeout=_CONNECT_S, context=tls_context(pool.ca))
+        http = HTTPSConnection(parts.netloc, timeout=_CONNECT_S, context=tls_context(pool.verify))
     try:
         http.connect()
         http.sock.settimeout(_ANSWER_S)
-        http.request("GET", "/v1/usage" + (f"?from={quote(begin)}" if begin else ""), None, headers)
+        http.request("GET", path, None, headers)
         with http.getresponse() as answer:
             if answer.status != 200:
                 raise _fault(url, answer.status, answer.read())
-            yield from whole_lines(iter(lambda: answer.read1(_PART_BYTES), b""))
+            if answer.headers.get_content_type() == "text/html":
+                raise PoolUnavailable(f"{url}: sent an HTML page instead of the usage log")
+            yield from iter(lambda: answer.read1(_PART_BYTES), b"")
+            if answer.length:  # `read1` does not notice a body that ends too early.
+                raise PoolUnavailable(f"{url}: the connection ended before the usage log did")
     except (OSError, HTTPException) as fault:
         raise PoolUnavailable(f"{url}: {str(fault) or type(fault).__name__}") from fault
     finally:
@@ -139,7 +159,7 @@ def _fault(url: str, status: int, body: bytes) -> LicraftError:
     return found
 
 
-def _times(lines: bytes) -> list[datetime]:
+def times_in(lines: bytes) -> list[datetime]:
     """The times of the first and the last event in some lines."""
     events = LogLines().decode(lines)
     return [event.time for event in (*events[:1], *events[-1:])]

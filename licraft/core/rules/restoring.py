@@ -12,10 +12,10 @@ from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.outcomes import DONE, NO_EFFECT, Code, Effect, Outcome, refused
 from licraft.core.rules.pool_clock import LAST_SECOND
 from licraft.core.rules.registry import applies
-from licraft.core.rules.settings import set_pool
+from licraft.core.rules.settings import set_old_ca, set_pool
 from licraft.core.rules.shares import are_limits
 from licraft.core.saved import kept_fit, saved_part, settings_of
-from licraft.core.site_commands import RestorePart, RestorePool, SetPool
+from licraft.core.site_commands import RestorePart, RestorePool, SetOldCa, SetPool
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 from licraft.core.versions import KNOWN
@@ -55,6 +55,8 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     public, notices = (saved.public, saved.public_names), (saved.muted, saved.mail_to)
     settings = SetPool(ttl_s, saved.shown_as, contacts, *public, *notices)
     set_pool(state, settings, events)
+    if state.version >= SetOldCa.SINCE:
+        set_old_ca(state, SetOldCa(saved.old_ca_expires), events)
     state.restored = saved_s, state.time_s
     if not state.audit.count:
         state.audit = saved.audit

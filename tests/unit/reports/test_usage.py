@@ -66,6 +66,15 @@ def test_a_checkout_goes_on_when_another_server_takes_it_over():
     assert (use.seat_hours, use.requests, use.peak) == (8.0 + 2.0, 2, 2)
 
 
+def test_a_checkout_that_is_lost_with_its_server_counts_while_the_pool_was_active():
+    log = Log().add("granted", 1, "long", "beta")
+    log.add("granted", 5, "short").add("returned", 5.5, "short")
+    log.add("server", 9, server="beta", other="beta", feature="")
+    log.add("granted", 10, "later").add("returned", 10.5, "later")
+    use = log.use(held=Held({"alpha": at(24), "beta": at(24)}, {}))
+    assert (use.seat_hours, use.peak) == (4.5 + 0.5 + 0.5, 2)
+
+
 def test_a_checkout_that_moved_here_before_its_grant_is_known_began_before_the_log():
     log = Log().add("moved", 2, "a", "beta", other="alpha")
     assert log.add("returned", 3, "a", "beta", seconds=3600.0).use().seat_hours == 3.0

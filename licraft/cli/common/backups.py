@@ -1,0 +1,139 @@
+"""A decoded backup, and the rules for replacing one backup by another."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+
+from msgspec import Struct, json
+
+from licraft.cli.common.failures import NotPossible
+from licraft.configuration.pool_archive import PoolArchive, read_archive, usage_in
+from licraft.configuration.saved_folder import SECRET, SavedFolder
+from licraft.core.rules.restoring import is_restorable
+from licraft.core.saved import saved_part
+from licraft.core.saved_parts import decode_saved
+from licraft.core.state import PoolState
+from licraft.reports.log_lines import LogLines
+from licraft.server.log.pool_key import PoolKey
+from licraft.wire import SavedPool
+
+
+class Manifest(Struct):
+    """`saved/manifest.json`, which backups from before state version 4 do not have."""
+
+    directory: str = ""
+    """Where the pool's directory was."""
+    named: dict[str, dict[str, str]] = {}
+    """See `SavedFolder.named`."""
+    administrators: list[str] | None = None
+    """The people with tokens of their own, which are not saved; None if unknown."""
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """Everything in a backup except the usage log."""
+
+    folder: SavedFolder
+    manifest: Manifest
+    saved: SavedPool
+    state: PoolState
+    license: str
+    policy: str
+
+    @property
+    def time(self) -> datetime:
+        """When it was saved."""
+        return datetime.fromisoformat(self.saved.time)
+
+    @property
+    def has_pool_key(self) -> bool:
+        """Whether it has the secret of the key that license codes are bound to."""
+        return self.state.pool_key in pool_keys(self.folder)
+
+    def is_origin_of(self, state: PoolState) -> bool:
+        """Whether a pool was restored from this backup."""
+        # Before state version 4, a pool notes the backup's pool clock, not its real time.
+        times = int(self.time.timestamp()), self.state.time_s
+        return any(state.restored) and state.restored[0] in times
+
+
+def decode_backup(archive: PoolArchive) -> Backup:
+    """Decode an archive, and check that a pool would accept its state; raises ValueError."""
+    try:
+        saved = json.decode(archive.state["state.json"], type=SavedPool)
+        license, policy = (archive.state[f"{name}.yaml"].decode() for name in ("license", "policy"))
+    except KeyError as fault:
+        raise ValueError(f"{fault} is missing") from None
+    manifest = json.decode(archive.state.get("manifest.json", b"{}"), type=Manifest)
+    state = decode_saved(saved.state)
+    if not is_restorable(saved_part(state)) or not datetime.fromisoformat(saved.time).tzinfo:
+        raise ValueError("its state is inconsistent")
+    folder = SavedFolder(archive.folder, manifest.named)
+    return Backup(folder, manifest, saved, state, license, policy)
+
+
+def read_backup(file: Path) -> Backup:
+    """Read and verify a backup; raises SettingsError or NotPossible."""
+    archive = read_archive(file)
+    try:
+        return decode_backup(archive)
+    except ValueError as fault:
+        raise NotPossible(f"{file} is damaged, or from a newer licraft: {fault}") from None
+
+
+def usage_begin(file: Path) -> datetime | None:
+    """The time of the first event in a backup's usage log; None if it has none."""
+    with closing(usage_in(file)) as parts:
+        return next((line.time for part in parts for line in LogLines().decode(part)), None)
+
+
+def pool_keys(folder: SavedFolder) -> set[str]:
+    """The public keys of the pool secrets in a directory."""
+    keys = set()
+    for name in {SECRET, *(named.get("pool_secret", "") for named in folder.named.values())}:
+        with suppress(ValueError):
+            if secret := folder.content(name).decode().strip():
+                keys.add(PoolKey(secret).public)
+    return keys
+
+
+def what_is_lost(old: Backup, new: Backup) -> str:
+    """Why `new` must not replace `old`; empty if it is a later backup of the same pool."""
+    before, now = old.state, new.state
+    if before.pool != now.pool:
+        return f"it is a backup of the pool {before.pool}, not of {now.pool}"
+    if old.license and not new.license:
+        return "it has a license, and the running pool has none"
+    if before.pool_key != now.pool_key:
+        return f"it is a backup of another pool named {now.pool}, with a different key"
+    if not _continues(now, old):
+        return "the running pool is older than it, or was set up again without it"
+    if old.has_pool_key and not new.has_pool_key:
+        return f"it has the pool's {SECRET}, which is missing now"
+    for server, named in new.folder.named.items():
+        for key, name in named.items():
+            if not name and (had := old.folder.named.get(server, {}).get(key)):
+                return f"it has {had}, which is missing now"
+    return ""
+
+
+def _continues(state: PoolState, old: Backup) -> bool:
+    """Whether a state is a later state of the pool that was saved."""
+    before = old.state
+    if old.is_origin_of(state) or state.restored[0] > old.time.timestamp():
+        return True  # It was restored from this backup, or from a later one.
+    # Backups from before state version 4 do not record an earlier restore.
+    if state.restored != before.restored and (
+        any(before.restored) or state.restored[1] >= before.time_s
+    ):
+        return False
+    if state.clock_s < before.clock_s or state.audit.count < before.audit.count:
+        return False
+    # Each audit record has the hash of the one before it, so two histories cannot share one.
+    later = state.audit.after(before.audit.count)
+    if later and later[0].number > before.audit.count + 1:
+        return True  # Too much has changed since to tell.
+    return (later[0].previous if later else state.audit.sha256) == before.audit.sha256

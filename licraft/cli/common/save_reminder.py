@@ -1,0 +1,27 @@
+"""Asks for a new backup after a command that outdates the last one.
+
+`token`, `renew` and `pool set --ttl` ask by themselves, and say what an older backup would break.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from licraft.cli.common.messages import at_terminal, say
+
+_ALWAYS = ("server add", "server remove", "server certificate")
+"""An older backup would restore a pool that does not match the machines."""
+
+_AT_TERMINAL = (
+    *("deploy", "pool set", "license install", "license add-code", "policy install"),
+    *("seats distribute", "seats add", "seats retire", "seats borrowing"),
+)
+"""These changes can be repeated after a restore, and scripts make them routinely."""
+
+
+def remind_to_save(args: Sequence[str]) -> None:
+    """Print the reminder if this command line, which has succeeded, needs one."""
+    commands = _ALWAYS + _AT_TERMINAL if at_terminal() else _ALWAYS
+    is_exempt = any(word.partition("=")[0] in ("--dry-run", "--ttl") for word in args)
+    if not is_exempt and any(" ".join(args[:words]) in commands for words in (1, 2)):
+        say("save the pool again with `licraft pool save`: its last backup lacks this change")

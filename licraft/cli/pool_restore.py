@@ -1,0 +1,255 @@
+"""`licraft pool restore`: restores a backup into new servers."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from licraft.cli.common.backups import Backup, pool_keys, read_backup, usage_begin
+from licraft.cli.common.chosen_pool import AUTHORITIES
+from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.output import listed, printable, say, since
+from licraft.cli.common.saved_usage import LONG_AGO
+from licraft.cli.common.types import Duration
+from licraft.cli.common.usage_logs import longest_log
+from licraft.cli.pool_restore_files import restore_directory, with_surviving_files
+from licraft.configuration.pool_archive import usage_in
+from licraft.configuration.saved_folder import SECRET, SavedFolder
+from licraft.core.saved_parts import decode_saved
+from licraft.errors import LicraftError, PoolUnavailable
+from licraft.pool_bodies import MAX_TTL_S
+from licraft.texts import decode, tokens
+from licraft.values import shown_duration
+from licraft.wire import PoolView
+
+if TYPE_CHECKING:
+    from licraft.client import Client
+
+_POLL_S = 0.5
+_ATTEMPTS = 5
+
+
+@click.command()
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.option(
+    "--into",
+    "directory",
+    metavar="DIR",
+    type=click.Path(path_type=Path, file_okay=False),
+    help="Write the pool's directory into DIR, and print how to start its servers.",
+)
+@click.option(
+    "--dir",
+    "surviving",
+    metavar="DIR",
+    type=click.Path(path_type=Path, file_okay=False, exists=True),
+    help="The pool's directory, if it survived. Its files take precedence over the backup's.",
+)
+@click.option(
+    "--ttl",
+    "ttl_s",
+    type=Duration(0.2, MAX_TTL_S),
+    metavar="TIME",
+    help="The lost pool's ttl, if it was raised after the backup. The longest known ttl applies.",
+)
+@click.option(
+    "--now",
+    is_flag=True,
+    help="Do not wait for old seats to expire. Safe only if all old servers have been off for"
+    " longer than their ttl.",
+)
+@pool_options
+def restore(
+    pool: PoolOptions,
+    file: Path,
+    directory: Path | None,
+    surviving: Path | None,
+    ttl_s: float | None,
+    now: bool,
+) -> None:
+    """Restore a pool from a backup after all its servers are lost (administrator).
+
+    First run it with --into, which writes the pool's directory. Start all servers from there, with
+    empty data directories. Then run it without --into: this restores their state, waits until no
+    client can still use a seat of the lost servers, and installs the license. If it is interrupted,
+    run it again.
+
+    \b
+    licraft pool restore acme.tgz --into pool
+    licraft pool restore acme.tgz --server http://10.0.0.11:7700
+    """
+    if now and ttl_s is not None:
+        raise click.UsageError("--now skips the wait that --ttl extends: give only one of them")
+    backup = read_backup(file)
+    folder = with_surviving_files(backup, surviving) if surviving else backup.folder
+    _say_what_is_missing(backup, older_files=surviving is None)
+    if directory is not None:
+        restore_directory(backup, file, directory, folder, surviving, ttl_s)
+        return
+    _use_credentials(pool, folder)
+    with pool.client() as client:
+        seen = _wait_for_servers(pool, client)
+        if not seen.license.sequence:
+            if seen.pool_key != backup.state.pool_key and backup.state.pool_key in pool_keys(
+                folder
+            ):
+                raise NotPossible(
+                    f"the servers formed a pool without {SECRET}, so its key differs from that of"
+                    " the licenses: stop them, empty their data_dir, give them the file, and start"
+                    " them again"
+                )
+            wait_s = 0.0 if now else _announce_wait(backup, seen, ttl_s)
+            _restore_state(client, backup, wait_s)
+        elif not _lacks_only_usage(pool, client, seen, backup, file):
+            raise NotPossible(
+                "cannot restore: this pool already has a license, so its seats may be in use. To"
+                " restore again, stop all servers, empty their data_dir, and start them without a"
+                " license file"
+            )
+        codes = client.license().codes
+    _restore_usage(pool, seen, file)
+    saved = backup.saved
+    pool.print(
+        {"pool": saved.pool, "time": saved.time},
+        f"the pool {printable(saved.pool)} goes on from {saved.time}, {since(saved.time)} ago\n"
+        "Repeat the changes that were made since, then save the pool again.",
+    )
+    if bound := [code for code in codes if code.status == "other_pool"]:
+        say(
+            f"{len(bound)} license codes are invalid: they are bound to the key of the lost pool."
+            " Send the vendor the output of `licraft license request`"
+        )
+
+
+def _say_what_is_missing(backup: Backup, *, older_files: bool) -> None:
+    when = backup.saved.time
+    say(f"the backup is from {when}, {since(when)} ago. It does not restore:")
+    if older_files:
+        say("- access tokens that were made or revoked since, and renewed certificates")
+    say("- later changes to the license, policy, settings and bookings")
+    say("- seats taken offline since: until they expire, they can be used beyond the license")
+    people = backup.manifest.administrators
+    if people is None or people:
+        names = f" ({listed(people)})" if people else ""
+        say(f"- named administrators{names}: add them again with `licraft admin add`")
+
+
+def _use_credentials(pool: PoolOptions, folder: SavedFolder) -> None:
+    """Default to the admin token and the certificate authorities of the backup."""
+    named = [keys.get("tokens.admin", "") for keys in folder.named.values()]
+    for name in filter(folder.content, ["admin.token", *named]):
+        data = folder.content(name)
+        pool.token = pool.token or next(iter(tokens(decode(data, name, len(data)), name)), None)
+    for name in filter(folder.content, AUTHORITIES):
+        pool.trust(folder.content(name))
+
+
+def _wait_for_servers(pool: PoolOptions, client: Client) -> PoolView:
+    """Wait until all servers are up; raises NotPossible if one has the old pool's data."""
+    said, urls = "", set(pool.urls)
+    while True:
+        try:
+            seen = client.pool()
+        except PoolUnavailable as fault:
+            news = f"{fault}. A new server exits if an old one still runs: see its log"
+        else:
+            missing = [server.name for server in seen.servers if server.state != "up"]
+            if seen.leader and seen.pool_key and not missing:
+                return seen
+            urls.update(server.url for server in seen.servers)
+            news = f"waiting for {listed(missing) or 'the pool to be formed'}"
+        for url in sorted(urls):
+            _refuse_old_server(pool.at(url))
+        if news != said:
+            say(news)
+            said = news
+        time.sleep(_POLL_S)
+
+
+def _refuse_old_server(server: PoolOptions) -> None:
+    with suppress(LicraftError), server.client() as client:
+        seen = client.pool()
+        if seen.license.sequence:
+            raise NotPossible(
+                f"cannot restore: {seen.server} still runs with the data of a licensed pool, and"
+                " refuses servers that start empty. Either recover from it, which loses less than a"
+                ' backup ("A lost majority" in docs/operations.rst), or stop it, empty its'
+                " data_dir, and start all servers again"
+            )
+
+
+def _announce_wait(backup: Backup, seen: PoolView, given_s: float | None) -> float:
+    """Say which ttl the restore waits for; returns the seconds, with the clock drift."""
+    known = {
+        "the backup": backup.state.relied_s,
+        "the new servers": max(seen.ttl, seen.former_ttl),
+        "--ttl": given_s or 0.0,
+    }
+    source = max(known, key=known.__getitem__)
+    wait_s = known[source] * (1 + backup.state.drift)
+    say(
+        f"no seats are granted for {shown_duration(math.ceil(wait_s))}: clients may use seats of"
+        f" the lost servers for a ttl of {shown_duration(known[source])} (from {source}). If the"
+        " lost pool had a longer ttl, interrupt this and run it again with --ttl"
+    )
+    return wait_s
+
+
+def _restore_state(client: Client, backup: Backup, wait_s: float) -> None:
+    """Restore state and policy, and install the license once `wait_s` have passed."""
+    safe_s = time.monotonic() + wait_s
+    _retry(lambda: client.restore(backup.saved))
+    if backup.policy:
+        _retry(lambda: client.install_policy(backup.policy, anyway=True))
+    time.sleep(max(0.0, safe_s - time.monotonic()))
+    if backup.license:
+        _retry(lambda: client.install_license(backup.license))
+
+
+def _retry(request: Callable[[], object]) -> None:
+    """Send an idempotent request until it succeeds: a large one may outlast a server's timeout."""
+    for _ in range(_ATTEMPTS - 1):
+        try:
+            request()
+        except PoolUnavailable as fault:
+            say(f"{fault}; retrying")
+            time.sleep(4 * _POLL_S)
+        else:
+            return
+    request()
+
+
+def _lacks_only_usage(
+    pool: PoolOptions, client: Client, seen: PoolView, backup: Backup, file: Path
+) -> bool:
+    """Whether a restore of this backup was interrupted after it installed the license."""
+    if not usage_begin(file) or not backup.is_origin_of(decode_saved(client.saved().state)):
+        return False
+    begins = (longest_log(pool.at(server.url), LONG_AGO).begin for server in seen.servers)
+    return any(begin > backup.time for begin in begins)
+
+
+def _restore_usage(pool: PoolOptions, seen: PoolView, file: Path) -> None:
+    """Send the usage log to all servers at once; each keeps it when it has the last part."""
+    with ExitStack() as stack:
+        clients = [stack.enter_context(pool.at(server.url).client()) for server in seen.servers]
+        threads = stack.enter_context(ThreadPoolExecutor(len(clients)))
+        try:
+            for part, data in enumerate(chain(usage_in(file), [b""])):
+                if part == 10:
+                    say("the pool is granting seats; the usage log is still being restored")
+                lines = data.decode("utf-8", "replace")
+                for sent in [threads.submit(c.restore_usage, part, lines) for c in clients]:
+                    sent.result()
+        except LicraftError:
+            say("everything but the usage log is restored: run this command again to add it")
+            raise

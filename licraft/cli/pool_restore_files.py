@@ -1,0 +1,141 @@
+"""`licraft pool restore --into`: writes the pool's directory from a backup."""
+
+from __future__ import annotations
+
+import glob
+import os
+import shlex
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import click
+
+from licraft.cli.common.backups import Backup, pool_keys
+from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.next_steps import Step, path, print_steps, program, start_servers
+from licraft.cli.common.output import listed, say
+from licraft.configuration.addresses import parse_address
+from licraft.configuration.pool_files import ListedServer, PlannedServer
+from licraft.configuration.pool_folder import REMOVED
+from licraft.configuration.saved_folder import (
+    SavedFolder,
+    changed_files,
+    collect_folder,
+    misplaced_files,
+    write_folder,
+)
+from licraft.errors import SettingsError
+from licraft.values import url
+
+
+def with_surviving_files(backup: Backup, surviving: Path) -> SavedFolder:
+    """The files of a backup, updated with those of the pool's surviving directory."""
+    found = _read_surviving(backup, surviving)
+    if found is None:
+        raise NotPossible(f"{surviving} is not a directory of the pool {backup.state.pool}")
+    kept = {
+        name: file
+        for name, file in backup.folder.files.items()
+        if not (surviving / REMOVED / name).exists()
+    }
+    named = {
+        server: backup.folder.named.get(server, {}) | {k: name for k, name in keys.items() if name}
+        for server, keys in found.named.items()
+    }
+    return SavedFolder(kept | found.files, backup.folder.named | named)
+
+
+def restore_directory(
+    backup: Backup,
+    file: Path,
+    directory: Path,
+    folder: SavedFolder,
+    surviving: Path | None,
+    ttl_s: float | None,
+) -> None:
+    """Write the files of `folder` into `directory`, and print the next steps."""
+    if surviving is None:
+        _point_out_survivors(backup, directory)
+    elif changed := changed_files(backup.folder.files, folder.files):
+        say(f"taking the newer {listed(changed)} from {surviving}")
+    servers = _members(backup, folder, directory)
+    if not servers:
+        raise NotPossible(f"{file} has no configuration of a server that the pool had")
+    left_out = write_folder(folder, directory, servers)
+    click.echo(f"wrote the pool `{backup.state.pool}` into {directory}: {len(servers)} servers")
+    for name in left_out:
+        say(f"left out {name}: the last step installs the license that the pool had")
+    planned = [
+        PlannedServer(s.name, api.host, api.port or 443, parse_address(s.peer).port)
+        for s in servers
+        for api in [url(s.api)]
+    ]
+    command = f"{program()} pool restore {shlex.quote(str(file))} --server {servers[0].api}"
+    if surviving is not None:
+        command += f" --dir {path(directory, '')}"
+    if ttl_s is not None:
+        command += f" --ttl {ttl_s:g}"
+    last = ("When all servers run, restore their state:", [command])
+    print_steps([*_preparations(folder, directory), *start_servers(directory, planned), last])
+
+
+def _read_surviving(backup: Backup, directory: Path) -> SavedFolder | None:
+    """Read a directory; None if it is not one of the saved pool."""
+    found, _ = collect_folder(directory)
+    pools = {server.settings.pool for server in found.servers(directory).values()}
+    keys = pool_keys(found)
+    is_other = backup.has_pool_key and keys and backup.state.pool_key not in keys
+    return None if is_other or pools != {backup.state.pool} else found
+
+
+def _point_out_survivors(backup: Backup, directory: Path) -> None:
+    """Warn if the pool's directory still exists, in place or renamed, and has other files."""
+    saved_from = [Path(backup.manifest.directory)] if backup.manifest.directory else []
+    places = {place.resolve() for place in (directory, *saved_from)}
+    renamed = {near for p in places for near in p.parent.glob(f"{glob.escape(p.name)}?*")}
+    for place in sorted(places | renamed):
+        with suppress(SettingsError, OSError):
+            found = _read_surviving(backup, place) if any(place.glob("*.yaml")) else None
+            if found and (changed := changed_files(backup.folder.files, found.files)):
+                say(
+                    f"{place} has survived, and its {listed(changed)} differ from the backup."
+                    " Clients may depend on them: to keep them, restore into an empty directory"
+                    f" with --dir {path(place, '')}"
+                )
+
+
+def _members(backup: Backup, folder: SavedFolder, directory: Path) -> list[ListedServer]:
+    """The servers of the new pool: those of the saved one, and any that were added since."""
+    known, saved = folder.servers(directory), backup.folder.servers(directory)
+    members = {
+        server.name: ListedServer(server.name, server.api, server.peer)
+        for server in backup.state.servers.values()
+        if server.name in known or f"{server.name}.yaml" in folder.files
+    }
+    for name, server in known.items():
+        own = server.settings.own
+        is_added = name not in saved and name not in members
+        if is_added or (name in members and name in saved and saved[name].settings.own != own):
+            members[name] = ListedServer(name, own.api, own.peer)
+    return list(members.values())
+
+
+def _preparations(folder: SavedFolder, directory: Path) -> Iterator[Step]:
+    """The steps outside of `directory`, which a restore leaves to the administrator."""
+    copies = [
+        shlex.join(["install", "-D", "-m", f"{copy.stat().st_mode & 0o777:o}", str(copy), str(to)])
+        for copy, to in dict.fromkeys(misplaced_files(folder, directory))
+    ]
+    if copies:
+        yield "Put back the files that the configurations name outside of that directory:", copies
+    stale = {
+        str(found)
+        for server in folder.servers(directory).values()
+        for found in (server.settings.license_file, server.settings.data_dir / "journal")
+        if found is not None and os.path.exists(found)
+    }
+    if stale:
+        old = sorted(name.removesuffix("/journal") for name in stale)
+        moves = [shlex.join(["mv", name, f"{name}.lost"]) for name in old]
+        yield "The servers must start without data and without a license. Move these away:", moves

@@ -1,0 +1,167 @@
+"""`licraft pool save`: writes a backup from which a lost pool can be restored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+
+import click
+from msgspec import json
+
+from licraft.cli.common.backups import (
+    Backup,
+    Manifest,
+    decode_backup,
+    read_backup,
+    usage_begin,
+    what_is_lost,
+)
+from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.output import printable, say
+from licraft.cli.common.saved_usage import LONG_AGO, as_files, open_checkouts, with_ends
+from licraft.cli.common.usage_logs import longest_log
+from licraft.configuration.pool_archive import PoolArchive, write_archive
+from licraft.configuration.saved_folder import SECRET, collect_folder
+from licraft.errors import LicenseError, LicraftError, SettingsError, TextError
+from licraft.licensing.keys import load_public_keys
+from licraft.licensing.license_file import read_license_file
+from licraft.machine.processes import machine_of
+from licraft.server.administration.backups import MAX_SAVED_BYTES
+
+
+@click.command()
+@click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
+@click.option(
+    "--dir",
+    "directory",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=Path(),
+    help="The directory that `licraft init` wrote; default: the current one.",
+)
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Replace FILE even if it is not an earlier backup of this pool.",
+)
+@pool_options
+def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
+    """Back up everything that is needed to restore the pool (administrator).
+
+    FILE gets the pool's directory with its keys and tokens, every file that a configuration names,
+    the license and policy, all settings, the offline and booked seats, and the usage log. Anyone
+    who has it can run and administer the pool: keep it secret.
+
+    The new backup is verified before it replaces FILE, which is kept as FILE.previous. A backup is
+    not replaced by that of an empty, older or different pool.
+
+    \b
+    licraft pool save acme.tgz --dir pool
+    """
+    if not any(directory.glob("*.yaml")):
+        raise NotPossible(f"{directory} has no configuration: --dir names the pool's directory")
+    target = file.resolve()
+    if target.exists() and not target.is_file():
+        raise NotPossible(f"{file} is not a regular file")
+    pool.use_directory(directory)
+    folder, warnings = collect_folder(directory)
+    with pool.client() as client:
+        seen, saved = client.pool(), client.saved()
+        license, policy = client.license().text, client.policy().text
+        people = [person.name for person in client.administrators()]
+    state = {
+        "state.json": json.encode(saved),
+        "license.yaml": license.encode(),
+        "policy.yaml": policy.encode(),
+        "manifest.json": json.encode(Manifest(str(directory.absolute()), folder.named, people)),
+    }
+    archive = PoolArchive(folder.files, state)
+    backup = _restorable(archive, directory)
+    if seen.leader is None:
+        warnings.append(f"{seen.server} has no leader, so its state may be out of date")
+    for warning in (*warnings, *_gaps(backup, directory)):
+        say(warning)
+    ends = open_checkouts(pool)
+    usage = longest_log(pool, LONG_AGO)
+    if not force and target.exists() and target.stat().st_size:
+        _check_replaceable(file, backup, usage.begin)
+    try:
+        write_archive(target, archive, as_files(with_ends(usage.logs[0], ends), usage.begin))
+    except OSError as fault:
+        raise NotPossible(f"{file} cannot be written: {fault.strerror}") from None
+    pool.print(
+        {"file": str(file), "pool": saved.pool, "time": saved.time},
+        f"saved the pool {printable(saved.pool)} in {file}, with its keys: lock it away",
+    )
+
+
+def _restorable(archive: PoolArchive, directory: Path) -> Backup:
+    """Decode a new backup as a restore would; raises NotPossible if that would fail."""
+    if len(archive.state["state.json"]) > MAX_SAVED_BYTES:
+        raise NotPossible("nothing was saved: the pool's state is too large to be restored")
+    try:
+        backup = decode_backup(archive)
+    except ValueError as fault:
+        raise NotPossible(f"nothing was saved: the pool's state is unusable: {fault}") from None
+    name, servers = backup.state.pool, backup.folder.servers(directory)
+    members = [member for member in backup.state.servers if member in servers]
+    if others := {servers[member].settings.pool for member in members} - {name}:
+        raise NotPossible(
+            f"{directory} is of the pool {min(others)}, but the servers are of {name}"
+        )
+    if not members and not any(f"{n}.yaml" in archive.folder for n in backup.state.servers):
+        raise NotPossible(f"{directory} has no configuration of a server of the pool {name}")
+    return backup
+
+
+def _gaps(backup: Backup, directory: Path) -> Iterator[str]:
+    """Warnings about what a restore would lack."""
+    if not backup.license:
+        yield "the pool has no license. If it is waiting to be restored, keep the earlier backups"
+    if not backup.has_pool_key:
+        yield (
+            f"{directory / SECRET} is missing, or another pool's: without it, licenses that are"
+            " bound to this pool are invalid after a restore. Copy it from the data_dir of any"
+            " server, and save again"
+        )
+    servers = backup.folder.servers(directory)
+    for name in backup.state.servers:
+        if name in servers or machine_of(name) != name:
+            continue
+        if f"{name}.yaml" not in backup.folder.files:
+            yield f"{directory} has no configuration of {name}: a restored pool would lack it"
+            continue
+        try:
+            backup.folder.read_server(f"{name}.yaml", directory)
+        except (SettingsError, TextError) as fault:
+            yield f"files that {name}.yaml names may be missing from the backup: {fault}"
+    keys = []
+    for path in {s.place(p) or p for s in servers.values() for p in s.settings.vendor_keys}:
+        with suppress(LicraftError):
+            keys += load_public_keys(path)
+    if backup.license and servers:
+        try:
+            read_license_file(backup.license, keys, backup.state.pool)
+        except LicenseError as fault:
+            yield f"a restored pool would refuse the license with the saved `vendor_keys`: {fault}"
+
+
+def _check_replaceable(file: Path, new: Backup, usage_from: datetime) -> None:
+    """Raise NotPossible unless `file` is an earlier backup of the same pool."""
+    try:
+        old = read_backup(file)
+    except (SettingsError, NotPossible):
+        raise NotPossible(
+            f"{file} was not replaced: it is not a readable backup. Save under another name, or"
+            " use --force"
+        ) from None
+    reason = what_is_lost(old, new)
+    if not reason and old.is_origin_of(new.state) and usage_begin(file) and usage_from > old.time:
+        reason = "the restore from it has not finished, so the pool lacks its usage log"
+    if reason:
+        raise NotPossible(
+            f"{file} was not replaced: {reason}. Restore it with `licraft pool restore`, save under"
+            " another name, or use --force"
+        )

@@ -1,0 +1,267 @@
+"""`licraft pool save` and `pool restore` against one real server."""
+
+import json
+import os
+import shutil
+import stat
+import subprocess
+import tarfile
+import time
+from functools import partial
+from io import BytesIO
+
+import msgspec
+import pytest
+from support.processes import wait_for
+
+from licraft.client import Client
+from licraft.configuration.pool_archive import PoolArchive, SavedFile, read_archive, write_archive
+from licraft.core.kept import Kept, KeptFor
+from licraft.core.saved_parts import decode_saved, encode_saved
+from licraft.core.table import FeatureSeats
+from licraft.errors import SettingsError
+
+pytest_plugins = ["support.pool_fixtures"]
+
+
+@pytest.fixture
+def pool(make_pool):
+    return make_pool({"cad": 5}, servers=1, ttl_s=2.0, lease_s=0.5)
+
+
+@pytest.fixture
+def file(tmp_path):
+    return tmp_path / "acme.tgz"
+
+
+def run(pool, *words, status=0):
+    done = pool.licraft(*map(str, words))
+    assert done.returncode == status, done.stderr
+    return done
+
+
+def lose(pool):
+    """Start the server again without its data."""
+    pool.kill("alpha")
+    shutil.rmtree(pool.directory / "data/alpha")
+    pool.start()
+    pool.wait_ready()
+
+
+def members(file):
+    with tarfile.open(file) as tar:
+        return tar.getnames()
+
+
+def refused_save(pool, file):
+    """Why the save is refused; the file is unchanged."""
+    before = file.read_bytes()
+    done = run(pool, "pool", "save", file, status=2)
+    assert file.read_bytes() == before
+    return done.stderr
+
+
+def test_a_backup_is_replaced_only_by_a_later_one_of_its_pool(pool, file):
+    older = file.with_name("older.tgz")
+    run(pool, "pool", "save", older)
+    run(pool, "seats", "retire", "cad", "1")
+    run(pool, "pool", "save", file)
+    first = file.read_bytes()
+    run(pool, "pool", "save", file)
+    assert file.with_name("acme.tgz.previous").read_bytes() == first
+
+    lose(pool)
+    assert "the running pool has none" in refused_save(pool, file)
+    pool.install({"cad": 5})
+    run(pool, "seats", "retire", "cad", "2")
+    assert "set up again without it" in refused_save(pool, file)
+    lose(pool)
+    run(pool, "pool", "restore", older, "--now")
+    assert "older than it" in refused_save(pool, file)
+    lose(pool)
+    run(pool, "pool", "restore", file, "--now")
+    for _ in range(2):
+        run(pool, "pool", "save", file)
+
+    (pool.directory / "ca.crt").rename(file.with_name("ca.crt"))
+    assert "it has ca.crt, which is missing now" in refused_save(pool, file)
+    file.write_text("somebody's notes")
+    assert "not a readable backup" in refused_save(pool, file)
+    run(pool, "pool", "save", file, "--force")
+    assert read_archive(file).state
+    assert list(file.parent.glob(".*")) == []
+
+
+def test_the_backup_of_another_pool_with_the_same_name_is_kept(pool, make_pool, file):
+    run(pool, "pool", "save", file)
+    other = make_pool({"cad": 5}, servers=1)
+    assert "with a different key" in refused_save(other, file)
+
+
+def test_a_backup_has_every_named_file_and_no_earlier_backup(pool, tmp_path):
+    folder, config = pool.directory, pool.directory / "alpha.yaml"
+    (folder / "vendors").mkdir()
+    (folder / "vendor.pub").rename(folder / "vendors/vendor.pub")
+    script, password = tmp_path / "bin/page me", tmp_path / "password"
+    script.parent.mkdir()
+    script.write_text("#!/bin/sh\n")
+    script.chmod(0o750)
+    password.write_text("secret")
+    mail = "to: [a@example.com], from: b@example.com, user: b, password_file: ../password"
+    webhook = "url: 'https://example.com', secret_file: gone"
+    config.write_text(
+        config.read_text().replace("[vendor.pub]", "[vendors/vendor.pub]")
+        + f"notify: {{command: '{script}', mail: {{{mail}}}, webhook: {{{webhook}}}}}\n"
+    )
+    run(pool, "pool", "save", "monday")
+    (folder / "sunday.tgz.gpg").write_bytes(b"encrypted")
+    (folder / "cut-short").write_bytes((folder / "monday").read_bytes()[:1500])
+    done = run(pool, "pool", "save", "tuesday")
+    assert done.stderr.count("\n") == 1
+    assert "`notify.webhook.secret_file` in alpha.yaml) is not in the backup" in done.stderr
+    assert members(folder / "tuesday") == members(folder / "monday")
+
+    shutil.rmtree(script.parent)
+    password.unlink()
+    new = tmp_path / "new"
+    done = run(pool, "pool", "restore", "tuesday", "--into", new)
+    assert (new / "vendors/vendor.pub").read_text() == (folder / "vendors/vendor.pub").read_text()
+    assert not script.parent.exists()
+    assert not password.exists()
+    for line in done.stdout.splitlines():
+        if line.strip().startswith("install "):
+            subprocess.run(line, shell=True, check=True)
+    assert password.read_text() == "secret"
+    assert stat.S_IMODE(script.stat().st_mode) == 0o700
+
+    (folder / "vendors/vendor.pub").unlink()
+    assert "would refuse the license" in run(pool, "pool", "save", "wednesday").stderr
+
+
+def test_the_surviving_directory_is_pointed_out_and_its_newer_files_can_be_kept(pool, file):
+    run(pool, "admin", "add", "erika", "--role", "reads")
+    run(pool, "pool", "save", file)
+    assert "pool save" in run(pool, "token", "new", "client").stdout
+    old, new = pool.directory, file.with_name("new")
+    done = run(pool, "pool", "restore", file, "--into", new)
+    assert f"{old} has survived, and its " in done.stderr
+    assert "client.token" in done.stderr
+    assert "named administrators (erika)" in done.stderr
+    assert (new / "client.token").read_text() != (old / "client.token").read_text()
+    shutil.rmtree(new)
+    run(pool, "pool", "restore", file, "--into", new, "--dir", old)
+    assert (new / "client.token").read_text() == (old / "client.token").read_text()
+    run(pool, "pool", "restore", file, "--into", new / "x", "--dir", file.parent, status=2)
+
+
+@pytest.mark.parametrize("source", ["the backup", "--ttl"])
+def test_no_seat_is_granted_while_a_client_of_the_lost_pool_may_use_it(pool, file, source):
+    if source == "--ttl":
+        run(pool, "pool", "save", file)
+    assert "pool save" in run(pool, "pool", "set", "--ttl", "5s").stderr
+    if source == "the backup":
+        run(pool, "pool", "save", file)
+    sent_s = time.monotonic()
+    held = pool.checkout("alpha", count=5)
+    assert (held.status, held["ttl"]) == (201, 5.0)
+    lose(pool)
+    done = run(pool, "pool", "restore", file, *(["--ttl", "5s"] if source == "--ttl" else []))
+    assert f"a ttl of 5s (from {source})" in done.stderr
+    assert pool.checkout("alpha", count=5).status == 201
+    assert time.monotonic() > sent_s + held["ttl"], "10 of 5 seats were in use"
+
+
+def test_open_checkouts_keep_their_length_and_an_interrupted_restore_resumes(pool, file):
+    def use():
+        (cad,) = json.loads(run(pool, "report", "usage", "--json").stdout)["features"]
+        return cad["peak"], cad["requests"]
+
+    with Client([pool.urls["alpha"]], pool.client) as client:
+        for _ in range(3):
+            with client.checkout("cad"):
+                pass
+        with client.checkout("cad", count=2):
+            time.sleep(0.2)  # Longer than the usual checkout.
+            with client.checkout("cad", count=3):
+                run(pool, "pool", "save", file)
+                license = pool.get("alpha", "/v1/license")
+    lose(pool)
+    # What a restore does before it sends the usage log.
+    state = read_archive(file).state["state.json"]
+    assert pool.ask("alpha", "PUT", "/v1/saved", content=state).status == 204
+    pool.ask("alpha", "PUT", "/v1/license", content=license["text"].encode())
+    assert "has not finished" in refused_save(pool, file)
+    run(pool, "pool", "restore", file)
+    assert use() == (5, 5)
+    assert "already has a license" in run(pool, "pool", "restore", file, status=2).stderr
+
+
+def test_a_state_larger_than_any_other_request_or_response_is_saved_and_restored(make_pool, file):
+    pool = make_pool(servers=1, lease_s=5.0, ttl_s=20.0)
+    with Client([pool.urls["alpha"]], pool.admin) as client:
+        saved = client.saved()
+        state = decode_saved(saved.state)
+        state.table.features["cad"] = FeatureSeats("cad")
+        until_s, who = state.time_s + 86_400, ("c" * 256, "€" * 256, "€" * 256, 1, "€" * 256)
+        for number in range(7000):
+            state.kept[f"k{number}"] = Kept(KeptFor.OFFLINE, "cad", 1, who, until_s, until_s)
+        client.restore(msgspec.structs.replace(saved, state=encode_saved(state)))
+        pool.install({"cad": 7001})
+        run(pool, "pool", "save", file)
+        assert len(read_archive(file).state["state.json"]) > 16 * 1024 * 1024
+        lose(pool)
+        run(pool, "pool", "restore", file, "--now")
+        assert len(client.offline()) == 7000
+    assert [pool.checkout("alpha").status == 201 for _ in range(2)] == [True, False]
+
+
+def test_with_https_the_certificate_authority_of_the_directory_and_backup_is_trusted(pool, file):
+    run(pool, "server", "certificate", "alpha")
+    config = pool.directory / "alpha.yaml"
+    tls = "api: {tls: {cert: alpha-https.crt, key: alpha-https.key}, "
+    config.write_text(config.read_text().replace("http://", "https://").replace("api: {", tls, 1))
+    url = pool.urls["alpha"] = pool.urls["alpha"].replace("http:", "https:")
+
+    def start():
+        pool.start()
+        ready = partial(pool.licraft, "server", "list", "--ca", "ca.crt")
+        wait_for(lambda: f"{url}\n" in ready().stdout, 30, "it serves https")
+
+    pool.kill("alpha")
+    start()
+    run(pool, "pool", "save", file)
+    pool.kill("alpha")
+    shutil.rmtree(pool.directory / "data/alpha")
+    start()
+    run(pool, "pool", "restore", file, "--now")
+
+
+def test_a_damaged_archive_or_one_with_an_unsafe_path_is_refused(file):
+    archive = PoolArchive({"alpha.yaml": SavedFile(b"x")}, {"state.json": b"{}"})
+    write_archive(file, archive, [])
+    whole = file.read_bytes()
+    for damaged in (whole[:-4], whole[:-8] + bytes(4) + whole[-4:]):  # Its end; its checksum.
+        file.write_bytes(damaged)
+        with pytest.raises(SettingsError, match="cannot be read"):
+            read_archive(file)
+    with tarfile.open(file, "w:gz") as tar:
+        tar.addfile(tarfile.TarInfo("pool/../../outside"), BytesIO())
+    with pytest.raises(SettingsError, match="unsafe path"):
+        read_archive(file)
+
+
+def test_a_save_that_fails_or_reads_back_wrong_leaves_the_old_backup(file, monkeypatch):
+    archive = PoolArchive({"alpha.yaml": SavedFile(b"x")}, {"state.json": b"{}"})
+    write_archive(file, archive, [])
+    before = file.read_bytes()
+
+    def cut_off():
+        yield "usage-1", b"{}\n"
+        raise ConnectionResetError
+
+    with pytest.raises(ConnectionResetError):
+        write_archive(file, archive, cut_off())
+    monkeypatch.setattr("os.fsync", lambda descriptor: os.pwrite(descriptor, b"rot", 80))
+    with pytest.raises(SettingsError):
+        write_archive(file, archive, [])
+    assert [path.read_bytes() for path in file.parent.iterdir()] == [before]
