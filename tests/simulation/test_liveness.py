@@ -1,0 +1,43 @@
+"""The liveness checker can fail: without the rules for half-alive servers, programs lose seats."""
+
+from dataclasses import replace
+
+import pytest
+from support.mutants import Mutant, assert_killed_by_a_seed
+
+from licraft.core import damping
+from licraft.server.log.health import Health
+from simulation.plan import HALF_ALIVE
+from simulation.run import run_plan
+from simulation.scenarios import chosen
+
+MUTANTS = {
+    "hanging disk": Mutant(
+        "renews a lease that it cannot hold", {(Health, "may_renew"): lambda self: True}
+    ),
+    "crash loop": Mutant(
+        "comes up at once, however often it has failed",
+        {(damping, "probation_s"): lambda penalty, lease_s, ttl_s: 0.0},
+        first_seed=10,
+    ),
+}
+
+
+def limp(seed, fault):
+    _, plan = chosen(seed, "limping", servers=3, ttl_s=30.0, clients=9, programs=9)
+    return run_plan(replace(plan, faults=(fault,), calm_s=3.0, duration_s=100.0))
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize("fault", MUTANTS)
+def test_a_missing_rule_costs_a_seat(fault):
+    assert_killed_by_a_seed(MUTANTS[fault], lambda seed: limp(seed, fault), range(1, 41))
+
+
+@pytest.mark.gate
+@pytest.mark.parametrize("fault", sorted(set(HALF_ALIVE)))
+def test_no_seat_is_lost_while_a_majority_is_healthy(fault):
+    happened = limp(1, fault)
+    assert happened["half-alive leader"] + happened["half-alive follower"]
+    assert happened["samples with a healthy majority"] > 100
+    assert not happened["lost"]

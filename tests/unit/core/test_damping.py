@@ -1,0 +1,32 @@
+"""Starts in quick succession make a server flapping; renewals of its lease make up for them."""
+
+from support.pools import BETA, Pool
+
+from licraft.core import damping
+from licraft.core.commands import RenewLease, ServerUp
+from licraft.core.versions import KNOWN
+
+
+def restart(pool, times, knows=KNOWN):
+    for _ in range(times):
+        pool.now(ServerUp(BETA, pool.state.servers[BETA].incarnation + 1, 0.8, "nonce", knows))
+    return pool.state.servers[BETA]
+
+
+def test_the_probation_doubles_until_the_seats_can_be_reclaimed():
+    pool = Pool(knows=KNOWN)
+    waits_s = [damping.probation_s(restart(pool, 1).penalty, 3.0, 60.0) for _ in range(8)]
+    assert waits_s == [0.0, 0.0, 6.0, 12.0, 24.0, 48.0, 72.0, 72.0]
+
+
+def test_a_server_that_has_flapped_for_long_is_healthy_after_36_renewals():
+    pool = Pool(knows=KNOWN)
+    beta = restart(pool, 100)
+    for serial in range(1, 37):
+        assert not beta.healthy
+        pool.now(RenewLease(BETA, beta.incarnation, serial, {}, 1))
+    assert beta.healthy
+
+
+def test_nothing_is_counted_while_a_server_of_an_earlier_release_is_in_the_pool():
+    assert restart(Pool(knows=3), 5).penalty == 0
