@@ -97,6 +97,14 @@ def test_other_names_stay_as_they_are(pool, user):
     pool.checkin("alpha", seat["token"])
 
 
+@pytest.mark.parametrize("words", ["holders --user", "pool set --contact", "checkout"])
+def test_a_name_that_is_not_utf8_is_a_usage_error(pool, words):
+    done = pool.licraft(*words.split(), "M\udcfcller")
+    assert (done.returncode, "not valid UTF-8" in done.stderr) == (2, True)
+    body = b'{"feature": "cad", "client": {"user": "M\\udcfcller"}}'
+    assert pool.ask("alpha", "POST", "/v1/authorizations", content=body).status == 400
+
+
 def test_only_those_who_may_read_the_audit_log_see_it_in_the_events(pool):
     reader = ask(pool, "POST", "administrators", {"name": "uwe", "role": "reads"})["token"]
     assert ask(pool, "PUT", "pool", {"mail_to": ["oncall@example.com"]}).status == 200

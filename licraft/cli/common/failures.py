@@ -94,6 +94,9 @@ def exit_status(error: BaseException) -> int | None:
 
 def end_with(error: BaseException) -> NoReturn:
     """End the program: print the failure, and exit with its status; raise a bug."""
+    if isinstance(error, UnicodeEncodeError) and error.reason == "surrogates not allowed":
+        # Python passes on the undecodable bytes of arguments and variables as lone surrogates.
+        error = NotPossible("an argument is not valid UTF-8: check your terminal's encoding")
     status = exit_status(error)
     if status is None:
         raise error

@@ -94,7 +94,7 @@ class ServerFiles:
     async def reload(self) -> list[ReloadStep]:
         """Read all files again. A file that cannot be used keeps its previous content in effect."""
         async with self._reloading:
-            log.info("SIGHUP or reload: reading the configuration and its files again")
+            log.info("SIGHUP: reading license_file, vendor_keys, tokens and certificates again")
             # The tokens come first: one may have leaked.
             steps = self._reload_tokens()
             steps += [
