@@ -1,4 +1,4 @@
-"""`licraft server drain` and `undrain` against scripted servers."""
+"""`licraft server drain`, `undrain` and `remove` against scripted servers."""
 
 import json
 
@@ -88,6 +88,26 @@ def test_it_returns_when_the_server_is_empty_and_tells_how_far_it_is(pool):
     assert [line.count("7 seats left") for line in told] == [1, 0]
     assert "3 seats left" in told[1]
     assert pool.members[0].calls(DRAIN)[0]["_method"] == "POST"
+
+
+@pytest.mark.parametrize(
+    ("timings", "wait"),
+    [
+        ({"ttl": 20}, "up to about 20s (the pool's ttl)"),
+        ({"ttl": 20, "former_ttl": 240}, "up to about 4m (the ttl before its last change)"),
+        ({}, "the pool's ttl"),
+    ],
+)
+def test_remove_says_once_how_long_it_waits_and_why(pool, timings, wait):
+    alpha = pool.members[0]
+    alpha.always["/v1/servers/beta"] = Reply(
+        200, {"name": "beta", "state": "removing", "index": INDEX}
+    )
+    removing = [Reply(200, view(left, state="removing").body | timings) for left in (3, 0)]
+    alpha.plan("/v1/pool", *removing, view(0, state="removed"))
+    result = licraft_server("remove", "beta", "--yes")
+    assert (result.exit_code, result.stdout) == (0, "beta is removed\n")
+    assert result.stderr.count(f"waiting for {wait}: clients that got seats from beta") == 1
 
 
 def test_what_a_server_said_before_it_knew_does_not_count(pool):
