@@ -28,7 +28,7 @@ from licraft.api.replies import JSON, Reply
 from licraft.api.request import Request, RequestReader, explain
 from licraft.core.outcomes import Code
 from licraft.server.clients.access_rules import CALLER
-from licraft.wire import Problem
+from licraft.wire import Problem, SavedPool
 
 log = logging.getLogger(__name__)
 
@@ -335,8 +335,13 @@ class Connection:
         if reader.head_bytes > self._limits.head_bytes:
             detail = f"the header fields may have at most {self._limits.head_bytes} bytes together"
             self._refuse(Problem(431, Code.TOO_LARGE, detail))
-        elif reader.message_bytes > self._limits.message_bytes:
+        elif reader.message_bytes > self._limits.message_bytes + self._backup_bytes():
             self._refuse(Problem(413, Code.TOO_LARGE, "the request is too large"))
+
+    def _backup_bytes(self) -> int:
+        """The size of a saved state that an administrator is sending; it has its own limit."""
+        is_backup = self._asked is not None and self._asked.endpoint.call.request is SavedPool
+        return len(self._requests[0].body) if is_backup else 0
 
     def _advance(self, request: Request) -> bool:
         """Answer a request, or begin to, if enough of it has come; return whether that was so."""
