@@ -32,6 +32,8 @@ from c_claims import kind_fixture as kind_fixture
 from c_claims import wine_fixture as wine_fixture
 from client_answers import BEAT, CHECKIN, GRANT, beats, moved, problem
 from client_fakes import FakePool, Hang, Lose, Reply, eventually
+from cryptography import x509
+from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
 
 from licraft.configuration.authority import issue, make_authority
 
@@ -360,10 +362,19 @@ def test_handles_are_freed_in_any_order(pool, claims):
     assert (program.next().event, program.do("request", 0, "cad", 1, 0)) == (CLOSED, "0")
 
 
+def readable_by_wine(make):
+    """A new certificate; Wine 8 rejects the one in 128 whose signature has a leading zero byte."""
+    while True:
+        made = make()
+        signature = x509.load_pem_x509_certificate(made.cert.encode()).signature
+        if min(decode_dss_signature(signature)).bit_length() > 248:
+            return made
+
+
 def test_https_is_spoken_only_with_servers_of_the_authority(claims, kind, tmp_path):
     now = datetime.now(UTC)
-    authority = make_authority("acme", now)
-    shown = issue(authority, "alpha", "localhost", now, https=True)
+    authority = readable_by_wine(lambda: make_authority("acme", now))
+    shown = readable_by_wine(lambda: issue(authority, "alpha", "localhost", now, https=True))
     ours, others, server = (tmp_path / f"{name}.pem" for name in ("ours", "others", "server"))
     ours.write_text(authority.cert)
     others.write_text(make_authority("acme", now).cert)
