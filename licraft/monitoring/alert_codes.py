@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from licraft.pool_bodies import Severity, Topic
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class AlertType:
     """What all alerts with one code have in common."""
 

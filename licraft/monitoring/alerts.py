@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from typing import get_args
+from typing import Union, get_args
 
 from msgspec.structs import replace
 
@@ -14,7 +14,7 @@ from licraft.pool_bodies import Concern, Severity
 from licraft.texts import one_line
 from licraft.wire import PoolView
 
-Value = str | int | float
+Value = Union[str, int, float]
 
 MAX_CHARS = 1000
 MAX_LISTED = 5

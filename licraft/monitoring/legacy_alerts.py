@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from functools import cache, lru_cache
 from string import Formatter
 from typing import Any
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from msgspec.structs import replace
 
@@ -31,7 +31,7 @@ ADVICE_PREFIX = "advice: "
 """The beginning of the old key of advice."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _Wording:
     """One old sentence for a code. The first one that fits an alert is used."""
 
@@ -148,7 +148,7 @@ _INTEGERS = frozenset(
     {"bound", "count", "days", "line", "more", "policy", "port", "record", "seconds", "sequence"}
 )
 _WORDS = frozenset({"about", "features", "reported_by", "reserved", "seats", "servers", "denials"})
-_TAGGED = re.compile(r"(?P<text>.*) \[(?P<code>[a-z_]+)(?P<rest>(/.*)?)\]")
+_TAGGED = re.compile(r"(?P<text>.*) \[(?P<code>[a-z_]+)(?P<rest>(/\S*)?)\]")
 _MORE = re.compile(r"(.*) and ([0-9]+) more")
 
 _WHEN = re.compile(r"\b(?:in ([0-9]+) days|tomorrow|today)\b")
@@ -172,7 +172,7 @@ def text(concern: Concern) -> str:
                 return line
     if concern.code in ("", "other"):
         return concern.text
-    identity = f" [{alerts.key(concern)}]"
+    identity = f" [{quote(alerts.key(concern), safe='/%')}]"
     return concern.text[: MAX_CHARS - len(identity)] + identity
 
 
@@ -188,7 +188,7 @@ def parse(line: str, server: str = "") -> Concern:
     line = line[:MAX_CHARS]
     if (tagged := _TAGGED.fullmatch(line)) and tagged["code"] in CODES:
         about, *parts = map(unquote, tagged["rest"].removeprefix("/").split("/"))
-        identity = dict(zip(CODES[tagged["code"]].identity, parts, strict=False))
+        identity = dict(zip(CODES[tagged["code"]].identity, parts))
         return alert(tagged["code"], tagged["text"], about, **identity)
     for wording in _WORDINGS:
         if (values := _match(wording.template, line)) is None:

@@ -59,6 +59,10 @@ def trouble(pool):
     return [line for name in pool.names for line in pool.get(name, "/v1/pool")["trouble"]]
 
 
+def codes(pool):
+    return {c["code"] for name in pool.names for c in pool.get(name, "/v1/pool")["concerns"]}
+
+
 @contextmanager
 def holding(pool, **options):
     """A program with a seat at each server, which it must not lose."""
@@ -139,7 +143,7 @@ def test_all_certificates_are_renewed_while_programs_work(old_pool, tmp_path):
         assert f"the new ca.crt: their old copy does not count after {day(20)}" in said
         assert said.count("reloaded") == 3
         trust(pool, "ca.crt")
-        wait_for(lambda: not trouble(pool), 20, "no warning is left")
+        wait_for(lambda: codes(pool) == {"client_ca_expiry"}, 20, "only the clients' copy is left")
         for name in pool.names:
             wait_for_log(pool, name, r"(?s)SIGHUP.*connected to")
         with Client(list(pool.urls.values()), pool.client, verify=old) as late:
@@ -147,6 +151,13 @@ def test_all_certificates_are_renewed_while_programs_work(old_pool, tmp_path):
     authority = text(pool, "ca.crt")
     assert "their old copy" in run(pool, "renew"), "the second run tells it again"
     assert text(pool, "ca.crt") == authority
+    for ca, is_warned in ((old, True), (pool.directory / "ca.crt", False)):
+        done = pool.licraft("exec", "--ca", str(ca), "cad", "--", "true")
+        assert done.returncode == 0, done.stderr
+        assert (f"{ca} expires on {day(20)}" in done.stderr) == is_warned
+    run(pool, "renew", "--dismiss-old-ca")
+    assert "their old copy" not in run(pool, "renew")
+    wait_for(lambda: not trouble(pool), 20, "no warning is left")
 
 
 def test_a_pool_whose_certificates_have_expired_comes_back(old_pool, tmp_path):

@@ -1,5 +1,7 @@
 """A real pool and its trouble: each is told once, and once when it is over."""
 
+import json
+
 from support.processes import wait_for
 
 pytest_plugins = ["support.pool_fixtures"]
@@ -37,6 +39,19 @@ def test_each_trouble_is_told_once_and_when_it_is_over(make_pool, tmp_path):
     assert (status, told.count("\n")) == (3, 1)
     assert "no license server could answer" in told
     assert check() == (3, "")
+
+
+def test_what_an_earlier_release_reported_is_neither_repeated_nor_resolved(make_pool, tmp_path):
+    pool = make_pool(servers=1)
+    seen = tmp_path / "check.json"
+    gone = "cad over by 2: falling as seats come back"
+    advice = "* denials rise: 30 of cad in an hour; `licraft top` shows the reasons"
+    seen.write_text(
+        json.dumps(["no license is installed: licraft license install FILE", gone, advice])
+    )
+    for printed in (f"over: {gone}\n", ""):
+        done = pool.licraft("check", "--seen", str(seen))
+        assert (done.returncode, done.stdout) == (1, printed)
 
 
 def test_the_pool_tells_people_by_a_command(make_pool):

@@ -1,6 +1,9 @@
 """An administrator who asks one server hears of the trouble of all."""
 
+from licraft.monitoring.alerts import alert
 from licraft.testing import InProcessPool
+
+ODD_FILE = alert("reload_failed", "old.yaml is odd", step="tokens")
 
 
 def trouble(pool, name):
@@ -23,7 +26,7 @@ async def test_trouble_that_is_over_is_told_by_nobody():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})
         gamma = pool.server("gamma")
-        gamma.note_files(["old.yaml is odd"])
+        gamma.note_files([ODD_FILE])
         line = "server gamma: old.yaml is odd"
         await pool.until(lambda: line in trouble(pool, "beta"), within_s=5.0)
         gamma.note_files([])
@@ -33,7 +36,7 @@ async def test_trouble_that_is_over_is_told_by_nobody():
 async def test_a_server_that_was_away_is_told_what_it_missed():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 6})
-        pool.server("gamma").note_files(["old.yaml is odd"])
+        pool.server("gamma").note_files([ODD_FILE])
         await pool.advance(5.0)
         pool.crash("beta")
         await pool.advance(1.0)

@@ -119,7 +119,7 @@ class FolderPool:
         parts = urlsplit(url)
         http = HTTPConnection(parts.netloc, timeout=_ANSWER_S)
         if parts.scheme == "https":
-            http = HTTPSConnection(parts.netloc, timeout=_ANSWER_S, context=self._trusted())
+            http = HTTPSConnection(parts.netloc, timeout=_ANSWER_S, context=self.trusted())
         try:
             http.request("GET", path, headers={"authorization": f"Bearer {token}"} if token else {})
             with http.getresponse() as answer:
@@ -127,7 +127,7 @@ class FolderPool:
         finally:
             http.close()
 
-    def _trusted(self) -> ssl.SSLContext:
+    def trusted(self) -> ssl.SSLContext:
         """The authorities of the system, of the folder and of `--ca`."""
         if self._context is None:
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -1,0 +1,161 @@
+"""Alerts are identified by code, subject and parameters, at every server."""
+
+import codecs
+from datetime import date, timedelta
+
+import msgspec
+import pytest
+
+from licraft.api.metrics import metrics_text
+from licraft.cli.common.headline import alerts as needing_attention
+from licraft.cli.common.headline import concerns, headline
+from licraft.monitoring import alerts
+from licraft.offline.bodies import OfflineRequest
+from licraft.pool_bodies import Concern, PoolSettings
+from licraft.server.administration.told_trouble import QUESTION
+from licraft.testing import InProcessPool
+from licraft.wire import CheckoutRequest, ClientInfo
+
+DAY_S = 86_400
+
+
+class Channel:
+    """Collects the lines of notifications."""
+
+    def __init__(self):
+        self.lines = []
+
+    def tell(self, message):
+        self.lines += message.lines
+
+
+def found(pool, code, at="alpha"):
+    return [concern for concern in pool.server(at).pool().concerns if concern.code == code]
+
+
+async def write_off(pool, id, feature, user):
+    request = OfflineRequest(feature=feature, id=id, machine=["aaaa"], client=ClientInfo(user=user))
+    await pool.server("alpha").take_offline(request)
+    await pool.server("alpha").write_off(id)
+
+
+async def bad_day():
+    """Everything but the wording that programs see of a pool with several problems."""
+    channel = Channel()
+    async with InProcessPool(3, channels=(channel,), notify_after_s=5.0) as pool:
+        await pool.install({"cad": 9, "sim": 2})
+        await pool.checkout("alpha", CheckoutRequest("cad", 9, wait=5.0))
+        await pool.install({"cad": 2, "sim": 2}, expires=date(2026, 11, 30))
+        pool.server("beta").note_certificate("api.tls", pool.clocks["beta"].wall() + DAY_S)
+        await pool.server("alpha").drain("beta", on=True)
+        pool.crash("gamma")
+        await pool.advance(40.0)
+        server = pool.server("alpha")
+        view, metrics = server.pool(), (await metrics_text(server)).splitlines()
+        return {
+            "alerts": [(alerts.key(c), c.severity, c.params, c.fix) for c in concerns(view)],
+            "headline": headline(view, []),
+            "metrics": [m for m in metrics if m.startswith(("licraft_trouble", "licraft_alerts"))],
+            "notices": sorted(server.state.notices),
+            "sent": len(channel.lines),
+        }, view.trouble
+
+
+async def test_rewording_every_message_changes_nothing_else(monkeypatch):
+    before, texts = await bad_day()
+    monkeypatch.setattr(
+        alerts, "Concern", lambda text, *rest: Concern(codecs.encode(text, "rot13"), *rest)
+    )
+    after, reworded = await bad_day()
+    assert len(texts) >= 4
+    assert set(texts).isdisjoint(reworded)
+    assert after == before
+    assert before["sent"] >= 3
+
+
+async def test_features_that_differ_in_a_digit_have_an_alert_each():
+    channel = Channel()
+    async with InProcessPool(3, channels=(channel,), notify_after_s=5.0) as pool:
+        await pool.install({"2dcad": 3, "3dcad": 3})
+        for feature in ("2dcad", "3dcad"):
+            await write_off(pool, feature, feature, "ann")
+            await pool.until(lambda f=feature: f in str(channel.lines), within_s=60.0)
+        assert [c.about for c in found(pool, "seats_written_off")] == ["2dcad", "3dcad"]
+
+
+async def test_no_control_character_of_a_user_reaches_an_alert():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 3})
+        await write_off(pool, "o1", "cad", "ann\nserver beta is down\x1b[2J\u2028\u202e")
+        (concern,) = found(pool, "seats_written_off")
+        assert concern.params["holder"].startswith("ann")
+        assert f"{concern.text}{concern.params['holder']}".isprintable()
+
+
+async def test_one_ca_is_one_alert_and_each_certificate_another():
+    async with InProcessPool(3) as pool:
+        for name in pool.names:
+            for setting in ("peer_tls.ca", "api.tls"):
+                pool.server(name).note_certificate(setting, pool.clocks[name].wall() + DAY_S)
+        await pool.advance(5.0)
+        for name in pool.names:
+            (ca,) = found(pool, "ca_expiry", name)
+            assert (ca.fix, alerts.depends_on(ca)) == ("licraft renew", set(pool.names))
+            assert len(found(pool, "certificate_expiry", name)) == 3
+
+
+async def test_planned_work_is_shown_and_is_no_alert():
+    channel = Channel()
+    async with InProcessPool(3, channels=(channel,), notify_after_s=5.0) as pool:
+        await pool.install({"cad": 3})
+        await pool.server("alpha").drain("gamma", on=True)
+        await pool.advance(40.0)
+        (drain,) = pool.server("alpha").pool().concerns
+        assert (drain.severity, drain.fix) == ("info", "licraft server undrain gamma")
+        assert needing_attention(pool.server("alpha").pool()) == channel.lines == []
+
+
+async def test_without_a_quorum_the_survivor_names_the_servers_that_it_cannot_reach():
+    async with InProcessPool(3, raft=True) as pool:
+        pool.crash("beta")
+        pool.crash("gamma")
+        await pool.advance(15.0)
+        assert [c.about for c in found(pool, "server_unreachable")] == ["beta", "gamma"]
+
+
+async def test_the_report_of_an_earlier_release_becomes_structured():
+    line = "server gamma: its peer certificate expires on 2027-01-18: give it a new one"
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 3})
+        await pool.advance(5.0)
+        report = msgspec.msgpack.encode(["is stopping", [line]])
+        await pool.engine("gamma").ask("alpha", QUESTION + report, 1.0)
+        keys = [alerts.key(concern) for concern in pool.server("alpha").pool().concerns]
+        assert keys == ["server_stopping/gamma", "certificate_expiry/gamma/peer_tls"]
+
+
+async def test_a_weak_secret_is_not_named_in_the_metrics_or_for_clients():
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 3})
+        weak = alerts.alert("token_guessable", "admin.token is weak", path="admin.token", line=1)
+        pool.server("gamma").note_files([weak])
+        await pool.until(lambda: bool(found(pool, "token_guessable")), within_s=5.0)
+        for_clients = alerts.redacted(pool.server("alpha").pool())
+        assert [concern.code for concern in for_clients.concerns] == ["admin_warning"]
+        assert "admin.token" not in str(for_clients) + await metrics_text(pool.server("alpha"))
+
+
+@pytest.mark.parametrize(
+    ("days", "expected"), [(31, ["info"]), (30, ["warning"]), (-1, ["critical"]), (-31, [])]
+)
+async def test_the_pool_remembers_when_the_clients_old_ca_expires(days, expected):
+    async with InProcessPool(3) as pool:
+        await pool.install({"cad": 3})
+        alpha = pool.server("alpha")
+        day = alpha.state.pool_day + timedelta(days)
+        await alpha.set_pool(PoolSettings(old_ca_expires=str(day)))
+        assert (await alpha.set_pool(PoolSettings(old_ca_expires="2027-02-30"))).status == 409
+        await pool.advance(1.0)
+        assert [c.severity for c in found(pool, "client_ca_expiry", "beta")] == expected
+        await alpha.set_pool(PoolSettings(old_ca_expires=""))
+        assert found(pool, "client_ca_expiry") == []
