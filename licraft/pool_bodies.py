@@ -41,7 +41,7 @@ class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
     People see the pool as `shown_as`, or by its own name if that is empty. They are told to ask
     `contact`, or for some features those in `contacts`; an empty text removes one.
     No notices are sent on the `muted` topics, and those by mail go to `mail_to`, too.
-    `old_ca_expires` is the day on which a `ca.crt` expires that clients may still use.
+    `old_ca_expires` is the day on which a CA certificate expires that clients may still use.
     """
 
     ttl: Annotated[float, Meta(gt=0, le=MAX_TTL_S)] | None = None

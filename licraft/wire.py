@@ -466,7 +466,7 @@ class SavedPool(Struct, forbid_unknown_fields=True):
     """`GET /v1/saved`: the settings of features, and the seats that the pool keeps.
 
     `time` is when it was saved. Only licraft reads `state`. It has no access tokens or keys, but it
-    has the secret `client.id` and the machine hashes of offline and booked seats.
+    has the clients' secret ids and the machine hashes of offline and booked seats.
     """
 
     pool: str

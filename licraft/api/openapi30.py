@@ -60,6 +60,8 @@ def _older(part: Any) -> Any:
         del found["anyOf"]
         if found.get("default", 0) in (None, {}):  # A map may also be left out.
             del found["default"]
+    elif kinds:  # A text or a number: generators make a value of any type of an empty schema.
+        del found["anyOf"]
     if "$ref" in found and len(found) > 1:
         found["allOf"] = [{"$ref": found.pop("$ref")}]
     return found

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from licraft.core.audit import FIRST, AuditFault, AuditRecord, AuditTail, Gap, read_line
+from licraft.machine.tasks import log_failure
 from licraft.monitoring.alerts import Value, alert
 from licraft.pool_bodies import Concern
 
@@ -62,7 +63,7 @@ class AuditLog:
         self._waiting += [record.line() for record in records]
         self._number = tail.count
         if self._writing is None:
-            self._writing = asyncio.get_running_loop().create_task(self._write())
+            self._writing = log_failure(asyncio.get_running_loop().create_task(self._write()))
 
     async def close(self) -> None:
         """Wait until all records are on disk."""

@@ -277,6 +277,7 @@ def _refused(request: CheckoutRequest, problem: Problem) -> Check:
         help,
         in_use=problem.in_use or 0,
         in_service=problem.deployed or 0,
+        say=problem.say or "",
         opens=problem.opens or "",
     )
 

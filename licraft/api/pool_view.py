@@ -1,0 +1,18 @@
+"""Answers `GET /v1/pool` according to the caller's role."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from licraft.api.roles import ME
+from licraft.monitoring.administrators import ADMINISTERS, READS, Me
+from licraft.monitoring.alerts import redacted
+from licraft.server.license_server import LicenseServer
+from licraft.wire import PoolView
+
+
+def pool_view(server: LicenseServer, _: Mapping[str, str]) -> PoolView:
+    """The pool. Only administrators and readers see the alerts about weak secrets."""
+    caller, view = ME.get(), server.pool()
+    is_trusted = isinstance(caller, Me) and caller.role in (ADMINISTERS, READS)
+    return view if is_trusted else redacted(view)
