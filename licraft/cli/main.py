@@ -58,7 +58,7 @@ GROUPS = {
         "renew": "Renew the pool's certificates, and give them to its servers.",
         "token": "Change an access token, and list the users of the old one.",
         "admin": "Give administrators tokens of their own.",
-        "notify": "Send a test to the people whom a server tells of trouble.",
+        "notify": "Send a test notification (administrator).",
     },
     "Other tools, and vendors": {
         "lmstat": "Show the pool as FlexNet's lmstat does, for old tools.",

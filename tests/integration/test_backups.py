@@ -202,16 +202,17 @@ def test_a_state_larger_than_any_other_request_or_response_is_saved_and_restored
         saved = client.saved()
         state = decode_saved(saved.state)
         state.table.features["cad"] = FeatureSeats("cad")
-        until_s, who = state.time_s + 86_400, ("c" * 256, "€" * 256, "€" * 256, 1, "€" * 256)
-        for number in range(7000):
-            state.kept[f"k{number}"] = Kept(KeptFor.OFFLINE, "cad", 1, who, until_s, until_s)
+        until_s, who = state.time_s + 86_400, ("c" * 32, "ann", "lap7", 1, "cad")
+        pad = "x" * 25_000  # Few large entries cost less time than 100,000 real ones.
+        for number in range(700):
+            state.kept[f"k{number}"] = Kept(KeptFor.OFFLINE, "cad", 1, who, until_s, until_s, pad)
         client.restore(msgspec.structs.replace(saved, state=encode_saved(state)))
-        pool.install({"cad": 7001})
+        pool.install({"cad": 701})
         run(pool, "pool", "save", file)
         assert len(read_archive(file).state["state.json"]) > 16 * 1024 * 1024
         lose(pool)
         run(pool, "pool", "restore", file, "--now")
-        assert len(client.offline()) == 7000
+        assert len(client.offline()) == 700
     assert [pool.checkout("alpha").status == 201 for _ in range(2)] == [True, False]
 
 

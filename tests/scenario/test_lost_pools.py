@@ -194,6 +194,23 @@ async def test_a_restore_in_parts_accepts_no_license_until_it_is_repeated_to_its
         assert (await server.saved_settings.preview(large)).changes == []
 
 
+async def test_a_restore_in_parts_outlasts_a_short_loss_of_quorum(lost):
+    async with InProcessPool() as pool:
+        await pool.until(pool.serving)
+        server, reached = pool.server("gamma"), asyncio.Event()
+        server.replicated.on_applied.append(lambda _: server.state.kept and reached.set())
+        restoring = asyncio.create_task(server.restore(enlarged(lost, 500)))
+        await reached.wait()
+        for name in ("alpha", "beta"):
+            pool.pause(name)
+        await pool.advance(7)  # Longer than the server waits for one commit.
+        assert not restoring.done()
+        for name in ("alpha", "beta"):
+            pool.resume(name)
+        assert await restoring is None
+        assert len(server.state.kept) == 502
+
+
 async def test_more_retired_seats_than_one_code_has_are_restored():
     async with InProcessPool() as pool:
         await pool.install({"cad": 1})

@@ -23,6 +23,7 @@ from licraft.wire import Problem, SavedPool
 MAX_SAVED_BYTES = MAX_SNAPSHOT_BYTES
 """The largest request with a saved state: a pool cannot replicate a larger state."""
 
+_ATTEMPTS = 4
 _DAMAGED = "the saved state is inconsistent: it was changed, or is damaged"
 
 
@@ -65,14 +66,22 @@ class Backups:
 
     async def _commit_parts(self, index: int, parts: list[PoolState]) -> Problem | None:
         for number, part in enumerate(parts, start=1):
-            outcome = await self._changes.commit(RestorePart(index, len(parts) - number, part))
-            if isinstance(outcome, Problem):
-                return outcome
-            if outcome.effect is Effect.REFUSED:
-                return Problem(409, Code.INVALID_REQUEST, _DAMAGED)
-            if outcome.effect is not Effect.DONE:
-                return Problem(409, Code.INVALID_REQUEST, "another restore has replaced this one")
+            problem = await self._commit_part(RestorePart(index, len(parts) - number, part))
+            if problem is not None:
+                return problem
         return None
+
+    async def _commit_part(self, command: RestorePart) -> Problem | None:
+        """Commit one part, with retries: a single hiccup should not restart a large restore."""
+        for _ in range(_ATTEMPTS):
+            outcome, state = await self._changes.commit(command), self._here.state
+            if state.restore_index != command.index:
+                return Problem(409, Code.INVALID_REQUEST, "another restore has replaced this one")
+            if state.restore_parts <= command.left:
+                return None
+            if not isinstance(outcome, Problem):
+                return Problem(409, Code.INVALID_REQUEST, _DAMAGED)
+        return outcome if isinstance(outcome, Problem) else None
 
     def _why_refused(self, saved: PoolState) -> str:
         state = self._here.state

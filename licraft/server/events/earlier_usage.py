@@ -18,6 +18,7 @@ import msgspec
 from licraft.clock import iso
 from licraft.core.outcomes import Code
 from licraft.errors import PeerUnreachable
+from licraft.machine.tasks import log_failure
 from licraft.pool_bodies import SavedUsage
 from licraft.replication.engine import EngineStatus
 from licraft.server.events.usage_files import EARLIER, between, first_time
@@ -78,7 +79,7 @@ class EarlierUsage:
         others = [s.name for s in state.servers.values() if s.acts and s.name != self._here.name]
         if others and state.version >= _SINCE and status.connected >= set(others):
             self._due_s = float("inf")
-            self._fetching = asyncio.get_running_loop().create_task(self._try(others))
+            self._fetching = log_failure(asyncio.create_task(self._try(others)))
 
     def close(self) -> None:
         """Stop fetching; the next start begins anew."""

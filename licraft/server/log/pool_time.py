@@ -17,6 +17,7 @@ import msgspec
 
 from licraft.core.license_expiry import last_start
 from licraft.core.rules.pool_clock import LAST_SECOND
+from licraft.machine.tasks import log_failure
 from licraft.replication.files import SYSTEM_DISK, read_or_none, replace_file
 from licraft.server.log.doubt import STEP_S, Doubt
 from licraft.server.log.here import Here
@@ -89,7 +90,7 @@ class PoolTime:
         if size[0] == self._written[0] and now_s < self._write_due_s:
             return
         self._written, self._write_due_s = size, now_s + _WRITTEN_S
-        self._writing = asyncio.get_running_loop().create_task(self._write())
+        self._writing = log_failure(asyncio.create_task(self._write()))
 
     async def _write(self) -> None:
         """Write the doubt in a thread: a disk that hangs holds nothing up."""
