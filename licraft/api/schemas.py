@@ -247,7 +247,7 @@ _OWN = {
         for field, text in (("name", "The person's name"), ("role", "reads or administers"))
     },
     "AdministratorToken.token": "The access token; the pool cannot tell it again",
-    "AdministratorView.since": "When the token was made, by the pool's clock",
+    "AdministratorView.since": "When the token was made",
     "Concern.text": "The trouble or advice in a sentence",
     "Concern.code": "The kind of alert; empty if it comes from a server of an earlier release",
     "Concern.severity": "How urgent it is; `info` is planned work or advice",
@@ -320,7 +320,7 @@ _OWN = {
 
 
 _TYPES = {
-    "AuditLine": "One change by an administrator; `time` is the pool's clock.",
+    "AuditLine": "One change by an administrator; `time` is the median of the servers' clocks.",
     "EventKind": "What has happened: kinds are added, never renamed.",
     "HeartbeatResult": "The result for one token of a heartbeat.",
     "Proof": "Proves that the answering server belongs to the pool with this key. Only answers to a"
