@@ -19,7 +19,9 @@ def add_administrator(state: PoolState, command: AddAdministrator, events: list[
         return refused(Code.INVALID_REQUEST)
     if len(state.administrators) >= MAX_ADMINISTRATORS:
         return refused(Code.LIMIT_REACHED)
-    state.administrators[command.name] = Administrator(command.role, command.sha256, state.time_s)
+    state.administrators[command.name] = Administrator(
+        command.role, command.sha256, state.real_time_s
+    )
     return DONE
 
 
