@@ -74,6 +74,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
         "monitoring",
         "offline",
         "pool_bodies",
+        "replication.sync_times",
         "server",
         "texts",
         "values",
