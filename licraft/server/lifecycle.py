@@ -19,6 +19,7 @@ from licraft.configuration.settings import Settings
 from licraft.core.commands import Member
 from licraft.errors import DataError, DiskError, SettingsError, TextError
 from licraft.licensing.keys import load_trusted_keys
+from licraft.machine.tasks import log_failure
 from licraft.machine.timers import until_next
 from licraft.machine.waiting import PATIENCE_S, NotThereYet
 from licraft.replication.copied_data import was_copied
@@ -62,7 +63,7 @@ class RunningServer:
         loop = asyncio.get_running_loop()
         self._ticking = loop.create_task(server.run())
         self._ticking.add_done_callback(_stop_if_failed)
-        self._collecting = loop.create_task(collect_garbage())
+        self._collecting = log_failure(loop.create_task(collect_garbage()))
         self._note_authority()
 
     def read_certificates(self) -> None:

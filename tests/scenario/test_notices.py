@@ -3,9 +3,12 @@
 import pytest
 
 from licraft.machine.notifying import DeliveryError, Mail
+from licraft.monitoring.alerts import alert
 from licraft.pool_bodies import PoolSettings
 from licraft.testing import InProcessPool
 from licraft.wire import CheckoutRequest
+
+ODD_FILE = alert("reload_failed", "old.yaml is odd", step="configuration")
 
 
 class People:
@@ -55,7 +58,7 @@ async def test_each_trouble_is_told_once_and_once_when_it_is_over(people):
 async def test_a_short_trouble_is_not_told(people):
     async with a_pool(people, after_s=60.0) as pool:
         await pool.install({"cad": 6})
-        pool.server("alpha").note_files(["old.yaml is odd"])
+        pool.server("alpha").note_files([ODD_FILE])
         await pool.advance(30.0)
         pool.server("alpha").note_files([])
         await pool.advance(120.0)
@@ -66,7 +69,7 @@ async def test_the_next_leader_tells_what_the_last_one_had_only_noted(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
         people.away = True
-        pool.server("beta").note_files(["old.yaml is odd"])
+        pool.server("beta").note_files([ODD_FILE])
         leader = pool.leader
         await pool.until(lambda: bool(pool.server(leader).state.notices), within_s=60.0)
         pool.crash(leader)
@@ -84,7 +87,7 @@ async def test_a_leader_that_dies_after_sending_leaves_a_repetition_with_the_sam
         first = pool.leader
         other = next(name for name in pool.names if name != first)
         people.on_message = lambda: pool.crash(first) if first in pool.running else None
-        pool.server(other).note_files(["old.yaml is odd"])
+        pool.server(other).note_files([ODD_FILE])
         line = f"server {other}: old.yaml is odd"
         await pool.until(lambda: people.heard().count(line) == 2, within_s=180.0)
         await pool.advance(120.0)
@@ -98,7 +101,7 @@ async def test_a_channel_that_fails_repeats_nothing_at_the_others(people):
     async with a_pool(people, chat) as pool:
         await pool.install({"cad": 6})
         chat.away = True
-        pool.server("alpha").note_files(["old.yaml is odd"])
+        pool.server("alpha").note_files([ODD_FILE])
         line = "server alpha: old.yaml is odd"
         await pool.until(lambda: line in people.heard(), within_s=60.0)
         await pool.advance(200.0)
@@ -124,7 +127,7 @@ async def test_servers_whose_names_differ_in_a_digit_are_told_apart(people):
 async def test_trouble_is_an_event_also_where_nobody_is_told():
     async with a_pool() as pool:
         await pool.install({"cad": 6})
-        for files in (["old.yaml is odd"], []):
+        for files in ([ODD_FILE], []):
             pool.server("gamma").note_files(files)
             await pool.advance(30.0)
         events = [told.event for told in pool.server("beta").events.after(0)]
@@ -166,7 +169,7 @@ async def test_a_muted_topic_is_not_told_until_it_is_wanted_again(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
         await pool.server("beta").set_pool(PoolSettings(muted=["files"]))
-        pool.server("gamma").note_files(["old.yaml is odd"])
+        pool.server("gamma").note_files([ODD_FILE])
         pool.crash("beta")
         await pool.advance(60.0)
         (down,) = people.heard()
@@ -196,7 +199,7 @@ async def test_mail_goes_to_further_people_and_other_channels_stay(people, monke
 async def test_the_trouble_of_a_server_is_not_over_because_that_is_down(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
-        pool.server("gamma").note_files(["old.yaml is odd"])
+        pool.server("gamma").note_files([ODD_FILE])
         await pool.until(lambda: bool(people.heard()), within_s=60.0)
         pool.crash("gamma")
         await pool.advance(120.0)

@@ -26,6 +26,7 @@ from licraft.machine.notifying import (
     State,
     deliver,
 )
+from licraft.machine.tasks import log_failure
 from licraft.monitoring import alerts
 from licraft.pool_bodies import MAIL_ADDRESS, Concern
 from licraft.server.log.here import Here
@@ -120,7 +121,7 @@ class ChannelQueue:
                 entry.retry_to = ()
         self._entries = entries
         if (self._sending is None or self._sending.done()) and self._next_batch():
-            self._sending = asyncio.get_running_loop().create_task(self._send_due())
+            self._sending = log_failure(asyncio.get_running_loop().create_task(self._send_due()))
 
     def progress(self, id: str) -> tuple[str, ...] | None:
         """The recipients that still have to get a notification; None if all of them do."""
