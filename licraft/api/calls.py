@@ -20,6 +20,7 @@ from licraft.api.long_lists import encode_rows
 from licraft.api.metrics import metrics_text
 from licraft.api.offline_calls import OFFLINE_CALLS
 from licraft.api.pool_calls import POOL_CALLS
+from licraft.api.pool_view import pool_view
 from licraft.api.queue_calls import QUEUE_CALLS
 from licraft.api.report_calls import REPORT_CALLS
 from licraft.api.service_calls import SERVICE_CALLS
@@ -211,7 +212,7 @@ _VIEWS = (
         path="/v1/pool",
         access=Access.ANY,
         summary="The pool as this server sees it",
-        ask=_when_reached(lambda server, _: server.pool()),
+        ask=_when_reached(pool_view),
         answers={200: PoolView},
         problems={503: (Code.NO_QUORUM,)},
         parameters=(_INDEX,),

@@ -154,6 +154,7 @@ class FakeLicenseServer:
         self.fatal: list[BaseException] = []
         # `GET /metrics` finds no servers and no features in it.
         self.engine = self.lease = self.state = self.grants = self.denials = MagicMock()
+        self.engine.status().syncs = None
         self.access_rules = MagicMock()
         self.followed_features = answering(since=FeatureChanges)
         self.administrators = answering(listed=AdministratorList, add=AdministratorToken)

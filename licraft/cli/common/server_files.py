@@ -267,7 +267,7 @@ class ServerFiles:
     def _note_certificate(self) -> None:
         if tls := self._settings.api.tls:
             ends_s = self._api.certificate_ends_s
-            self._running.server.note_certificate("the certificate in `api.tls`", ends_s)
+            self._running.server.note_certificate("api.tls", ends_s)
             self._expiries.note(f"the certificate in `api.tls` ({tls.cert})", ends_s)
             text = read_pem("api.tls", "cert", tls.cert)
             self._api.credentials.certificates["api.tls.cert"] = fingerprint(text)
