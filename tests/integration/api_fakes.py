@@ -162,7 +162,8 @@ class FakeLicenseServer:
         self.asks = answering(make=Ask, listed=AskList)
         self.notices = answering(listed=NoticeList, test=NoticeList)
         self.saved_settings = answering(preview=SettingChanges, take=SettingChanges)
-        self.services = answering(log=ServerLog, reload=ReloadReport)
+        self.services = answering(log=ServerLog)
+        self.services.reload = lambda name: asyncio.sleep(0, ReloadReport(name, []))
         self.services.order = lambda *_, anyway: None
         self.preview_policy = answering(preview=PolicyPreview).preview
 

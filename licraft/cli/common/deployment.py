@@ -123,6 +123,7 @@ class Deployment:
         machines = self.look()
         for machine in machines:
             _check(machine)
+            self._check_pool_name(machine.server)
             if check:
                 _check_certificates(machine.server)
         plan = {machine: self._action(machine, start, restart) for machine in machines}
@@ -156,6 +157,13 @@ class Deployment:
             machine.give(Action.RESTART)
             self._finish(machine, Action.RESTART, wait=True)
         self.check_all_reached(f"the files are still to be given: {self._again(*self._missed)}")
+
+    def _check_pool_name(self, server: FolderServer) -> None:
+        """Refuse a name that the server's data contradicts: it could not start again."""
+        view, name = self._pool.view, server.settings.pool
+        if view is not None and name != view.pool:
+            problem = f"pool: found {name!r}; expected {view.pool!r}, the name of the running pool"
+            raise SettingsError(str(server.config), [problem])
 
     def _again(self, *names: str) -> str:
         words = (program(), "deploy", *names, "--dir", path(self._pool.folder, ""))

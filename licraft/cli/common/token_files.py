@@ -122,6 +122,7 @@ class AccessTokens:
                 guessable.append(alert("token_guessable", text, path=str(path), line=line))
             else:
                 text = f"{heading} and is not accepted as an access token: remove it"
+                text += ", or use `licraft token new` for one that cannot be guessed"
                 ignored.append(alert("token_line_ignored", text, path=str(path), line=line))
         if not usable:
             raise SettingsError(source, [each.text for each in ignored])
