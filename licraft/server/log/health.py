@@ -100,7 +100,8 @@ class Health:
         self._has_been_up |= up
         live = [s for s in self._others() if s.acts or s.name in status.connected]
         self._dispensable = self._is_majority(live) and self._here.name in self._here.state.voters
-        self.slow_disk = status.syncs is not None and status.syncs.latency_s >= SLOW_SYNC_S
+        slow_s = SLOW_SYNC_S / 2 if self.slow_disk else SLOW_SYNC_S  # Hysteresis.
+        self.slow_disk = status.syncs is not None and status.syncs.latency_s >= slow_s
         withholds = not (self.may_renew() if up else self.may_come_up())
         if withholds:
             self._probe(status)
