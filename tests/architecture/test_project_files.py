@@ -82,7 +82,7 @@ def test_the_arguments_of_make_test_are_not_those_of_what_it_runs(tmp_path):
     python.write_text("#!/bin/sh\necho 'all:; @echo \"<$(ARGS)>\"' | make -s -f - all\n")
     python.chmod(0o755)
     command = ["make", "-s", "-C", ROOT, "test", f"BIN={tmp_path}", "ARGS=-k x"]
-    command += ["--old-file=.venv/dev.stamp"]
+    command += ["--old-file=.venv/dev.stamp", "--no-print-directory"]
     assert subprocess.check_output(command, text=True).splitlines()[-1] == "<>"
 
 

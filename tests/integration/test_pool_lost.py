@@ -3,7 +3,7 @@
 import json
 import shutil
 import stat
-import tarfile
+import subprocess
 
 import httpx
 import pytest
@@ -82,8 +82,8 @@ def test_programs_go_on_when_all_machines_are_lost(make_pool, tmp_path):
     for url in pool.urls.values():  # Each server knows who took seats offline in the lost pool.
         assert b'"kind":"offline"' in read_log(url, pool.admin).split(b"restore pool")[0]
 
-    with tarfile.open(file) as saved:
-        saved.extractall(tmp_path / "again")
+    (tmp_path / "again").mkdir()
+    subprocess.run(["tar", "xzf", file, "-C", tmp_path / "again"], check=True)
     report = run(
         pool, tmp_path, "report", "usage", "--json", "--dir", str(tmp_path / "again/saved/usage")
     )
