@@ -38,6 +38,8 @@ EXAMPLES: dict[str, Any] = {
         ],
         "certificates": {"peer_tls.ca": "51d09f2c", "peer_tls.cert": "884c7d65"},
         "faults": [],
+        "refused_restarts": 0,
+        "last_refusal": "",
         "reloads": 1,
         "last_reload": [{"name": "tokens.client", "result": "ok", "detail": ""}],
     },
@@ -84,7 +86,8 @@ class CredentialsInUse:
         self.server = ""
         self.certificates: dict[str, str] = {}
         """The fingerprint of each file, by its key in the configuration."""
-        self._reloads = 0
+        self._reloads = self._refused_restarts = 0
+        self._last_refusal = ""
         self._last_reload: list[ReloadStep] = []
         self._tokens: Tokens | None = None
         self._old: dict[bytes, _OldToken] = {}
@@ -99,6 +102,11 @@ class CredentialsInUse:
         """Count a finished reload, and keep its results."""
         self._reloads += 1
         self._last_reload = steps
+
+    def note_refused_restart(self, reason: str) -> None:
+        """Count a refused restart, and keep its reason."""
+        self._refused_restarts += 1
+        self._last_refusal = reason
 
     def endpoint(
         self, usual: Endpoint, authorization: bytes | None, make: Callable[[Call], Endpoint]
@@ -137,7 +145,16 @@ class CredentialsInUse:
         ]
         steps = self._last_reload
         faults = [step.detail for step in failures(steps)]
-        return Credentials(self.server, tokens, self.certificates, faults, self._reloads, steps)
+        return Credentials(
+            self.server,
+            tokens,
+            self.certificates,
+            faults,
+            self._reloads,
+            steps,
+            self._refused_restarts,
+            self._last_refusal,
+        )
 
 
 def _machine(server: LicenseServer, body: Any) -> str:

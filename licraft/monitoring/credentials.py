@@ -40,6 +40,8 @@ class Credentials(Struct):
     faults: list[str]
     reloads: int | None = None  # None from a server of an earlier release
     last_reload: list[ReloadStep] = []
+    refused_restarts: int = 0
+    last_refusal: str = ""
 
 
 def fingerprint(text: str) -> str:

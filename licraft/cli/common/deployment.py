@@ -123,7 +123,6 @@ class Deployment:
         machines = self.look()
         for machine in machines:
             _check(machine)
-            self._check_pool_name(machine.server)
             if check:
                 _check_certificates(machine.server)
         plan = {machine: self._action(machine, start, restart) for machine in machines}
@@ -140,9 +139,7 @@ class Deployment:
         rolling = [m for m in machines if plan[m] is Action.RESTART and not stands]
         together = [machine for machine in machines if machine not in rolling]
         for machine in together:
-            if plan[machine] is Action.RELOAD:
-                self._count_reloads(machine.server)
-            machine.give(plan[machine])
+            self._give(machine, plan[machine])
         running = {m.server.name for m in machines if plan[m] is not Action.COPY}
         majority = 2 * len(running | self._pool.states.keys()) > len(self._pool.servers)
         for machine in together:
@@ -154,16 +151,29 @@ class Deployment:
             self.check_all_reached(f"no server is restarted, unless it is named: {again}")
             raise MachineFault(f"{listed(away)} not running: restart the others by {again}")
         for machine in rolling:
-            machine.give(Action.RESTART)
+            self._give(machine, Action.RESTART)
             self._finish(machine, Action.RESTART, wait=True)
         self.check_all_reached(f"the files are still to be given: {self._again(*self._missed)}")
 
-    def _check_pool_name(self, server: FolderServer) -> None:
-        """Refuse a name that the server's data contradicts: it could not start again."""
-        view, name = self._pool.view, server.settings.pool
-        if view is not None and name != view.pool:
-            problem = f"pool: found {name!r}; expected {view.pool!r}, the name of the running pool"
-            raise SettingsError(str(server.config), [problem])
+    def _give(self, machine: Machine, action: Action) -> None:
+        """Begin an action so that its result can be told from that of an earlier one."""
+        if action is Action.RELOAD:
+            self._count_reloads(machine.server)
+        elif action is Action.RESTART and isinstance(machine, FromFolder):
+            before = self._credentials(machine.server)
+
+            def refusal() -> str:
+                now = self._credentials(machine.server)
+                refused = before and now and now.refused_restarts > before.refused_restarts
+                return now.last_refusal if now and refused else ""
+
+            machine.refusal = refusal
+        machine.give(action)
+
+    def _credentials(self, server: FolderServer) -> Credentials | None:
+        with suppress(PoolUnavailable):
+            return self._pool.credentials(server.name, server.settings.own.api)
+        return None
 
     def _again(self, *names: str) -> str:
         words = (program(), "deploy", *names, "--dir", path(self._pool.folder, ""))

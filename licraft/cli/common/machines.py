@@ -13,6 +13,7 @@ import signal
 import time
 from abc import ABC, abstractmethod
 from base64 import b64decode, b64encode
+from collections.abc import Callable
 from contextlib import suppress
 from enum import Enum
 from pathlib import Path
@@ -92,6 +93,8 @@ class FromFolder(Machine):
         self.state = State.RUNNING if self._pid else State.STOPPED
         self.outdated = bool(self._pid) and server.config.stat().st_mtime_ns > self._started_ns()
         self.changed = [server.config.name] if self.outdated else []
+        self.refusal: Callable[[], str] = str
+        """Asks the server why it has refused to restart; empty if it has not."""
 
     def _started_ns(self) -> int:
         return self._lock.stat().st_mtime_ns
@@ -114,6 +117,8 @@ class FromFolder(Machine):
         before_ns, deadline_s = self._started_ns(), time.monotonic() + _ANEW_S
         os.kill(self._pid, signal.SIGUSR2)
         while self._started_ns() == before_ns and self.state_now() is State.RUNNING:
+            if reason := self.refusal():
+                raise MachineFault(f"{self.server.name} refused to restart: {reason}")
             if time.monotonic() > deadline_s:
                 raise MachineFault(f"{self.server.name} has not started anew: its log says why")
             time.sleep(_POLL_S)

@@ -235,6 +235,7 @@ class ServerFiles:
             reason = _describe(error)
             text = f"a restart was refused, because the server could not start again: {reason}"
             log.error("%s", text)
+            self._api.credentials.note_refused_restart(reason)
             others = [each for each in self._failed if each.code != "restart_refused"]
             self._failed = [*others, alert("restart_refused", text, detail=reason)]
             self._publish()
