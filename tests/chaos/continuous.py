@@ -69,6 +69,7 @@ class Run:
     ttl_s: float
     directory: Path
     command: str
+    faults: tuple[str, ...] = tuple(IN_WORDS)
 
     @property
     def wishes(self) -> list[Wish]:
@@ -199,9 +200,8 @@ def install(pool: ChaosPool, seats: Mapping[str, int]):
 
 def _harm(what: Run, machine: Machine, pool: ChaosPool, keeper: Keeper):
     """The run itself, from the first visitor to the last, and until all is in order again."""
-    blows = plan(
-        what.seed, what.length_s, pool.names, Times(what.lease_s, what.ttl_s), able(machine)
-    )
+    kinds = [kind for kind in able(machine) if kind in what.faults]
+    blows = plan(what.seed, what.length_s, pool.names, Times(what.lease_s, what.ttl_s), kinds)
     nemesis = Nemesis(pool, machine.network, blows, keeper)
     administrator = Administrator(pool, what.seats, what.seed, keeper)
     with ExitStack() as stack:

@@ -16,6 +16,7 @@ from pathlib import Path
 from support.processes import wait_for
 
 from chaos import continuous
+from chaos.nemesis import IN_WORDS
 from chaos.network import Network, NotPossible, enter_own_world, private
 from chaos.play import Cast, play
 from chaos.pool import ChaosPool, Machine, own_clocks
@@ -78,6 +79,9 @@ def _options() -> argparse.Namespace:
     )
     parser.add_argument("--minutes", type=float, help="play one long run of so many minutes")
     parser.add_argument("--servers", type=int, choices=(3, 5), default=3, help="with --minutes")
+    parser.add_argument(
+        "--fault", action="append", choices=IN_WORDS, help="with --minutes: only these; repeatable"
+    )
     parser.add_argument("--out", type=Path, help="where a long run's history and report go")
     parser.add_argument(
         "--report", type=Path, metavar="DIR", help="judge the history in DIR again, play nothing"
@@ -115,6 +119,7 @@ def _long_run(options: argparse.Namespace) -> continuous.Run:
     holders = options.holders or LONG_HOLDERS
     arguments = f"--minutes {options.minutes:g} --seed {options.seed} --holders {holders}"
     arguments += f" --servers {options.servers}" if options.servers != 3 else ""
+    arguments += "".join(f" --fault {kind}" for kind in options.fault or ())
     started = datetime.now(UTC).strftime("%Y%m%d-%H%M%S")
     return continuous.Run(
         options.seed,
@@ -125,6 +130,7 @@ def _long_run(options: argparse.Namespace) -> continuous.Run:
         LONG_TTL_S,
         (options.out or Path("build") / "chaos" / f"{started}-seed-{options.seed}").absolute(),
         f"make chaos ARGS={shlex.quote(arguments)}",
+        tuple(options.fault or IN_WORDS),
     )
 
 

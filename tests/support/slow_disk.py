@@ -6,6 +6,7 @@ CONTROL says. A sync that is under way follows a change of the file.
 
 import os
 import runpy
+import select
 import sys
 import time
 from pathlib import Path
@@ -30,7 +31,7 @@ def _delayed(sync, control: Path):
     def slow_sync(file):
         began_s = time.monotonic()
         while control.exists() and time.monotonic() - began_s < float(control.read_text()):
-            time.sleep(_POLL_S)
+            select.select([], [], [], _POLL_S)  # `time.sleep` fails under libfaketime.
         sync(file)
 
     return slow_sync
