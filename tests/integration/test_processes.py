@@ -206,11 +206,11 @@ def test_signals_reach_all_servers(machines):
     pool = machines({"alpha": 2})
     urls = up(pool, 2)
     pids = children(pool, "alpha")
-    (pool.directory / "client.token").write_text(f"{pool.client}\nanother-token\n")
+    (pool.directory / "client.token").write_text(f"{pool.client}\n8d1f0c6b52e94a77\n")
     pool.processes["alpha"].process.send_signal(signal.SIGHUP)
 
     def accepted(url: str) -> bool:
-        with anew(url, "another-token") as http:
+        with anew(url, "8d1f0c6b52e94a77") as http:
             return http.get("/v1/features").status_code == 200
 
     # The first server alone answers at the next port.
