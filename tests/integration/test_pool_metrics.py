@@ -85,6 +85,7 @@ def test_rules_and_boards_ask_for_metrics_that_exist(calm):
     files = [*RULES.glob("*.yml"), *(CONFIG / "grafana").glob("*.json")]
     asked = {name for file in files for name in re.findall(r"licraft_\w+", file.read_text())}
     assert len(asked) > 10
+    asked = {re.sub("_seconds_(sum|count)$", "_seconds", name) for name in asked}  # Histograms
     assert {name for name in asked if f"# TYPE {name} " not in told} == set()
 
 
