@@ -329,6 +329,11 @@ def test_restarts_end_at_the_first_server_that_does_not_serve_again(make_pool):
     pool = make_pool({"cad": 30}, ttl_s=20.0)
     for name in pool.names:
         change(pool, name, "pool: acme", "pool: acne")
+    assert re.search("gamma refused to restart: .*pool has changed", run(pool, "deploy", status=3))
+    for name in pool.names:
+        change(pool, name, "pool: acne", "pool: acme\nusage_keep: 30d")
+    # The check before a restart reads the configuration and its files, but not the data.
+    (pool.directory / "data" / "gamma" / "snapshot").write_text("damaged")
     with holding(pool):
         assert "gamma does not serve: it has ended" in run(pool, "deploy", status=3)
         assert "gamma not running: restart the others by" in run(pool, "deploy", status=3)

@@ -87,22 +87,24 @@ def test_tokens_change_while_programs_work(make_pool):
     seat = pool.checkout("alpha")["token"]
     # The old and the new token count, until every program has the new one.
     file = pool.directory / "client.token"
-    file.write_text(f"the-new-one\r\n{old}\r\n")
+    file.write_text(f"the-new-one-4f9c21\r\n{old}\r\n")
     reload(pool)
     for name in pool.names:
         wait_for(
-            lambda at=name: pool.ask(at, "GET", "/v1/pool", token="the-new-one").status == 200,
+            lambda at=name: (
+                pool.ask(at, "GET", "/v1/pool", token="the-new-one-4f9c21").status == 200
+            ),
             20,
             "new",
         )
         assert pool.ask(name, "GET", "/v1/pool", token=old).status == 200
     assert pool.status_of("alpha", seat) == "renewed"
-    file.write_text("the-new-one\n")
+    file.write_text("the-new-one-4f9c21\n")
     reload(pool)
     wait_for(
         lambda: pool.status_of("alpha", seat) == "not_authorized", 20, "the old one is refused"
     )
-    pool.client = "the-new-one"
+    pool.client = "the-new-one-4f9c21"
     assert pool.status_of("alpha", seat) == "renewed"
 
 

@@ -111,6 +111,8 @@ def test_a_server_rereads_its_files_and_its_log_shows_that(look, pool):
     expect(denials).to_have_attribute("href", "#/use?span=yesterday")
     page.get_by_role("link", name="Log of beta").click()
     press(page, "Reread files", "Reread")
+    report = page.get_by_role("status").filter(has_text="beta reread its files")
+    expect(report).to_contain_text("tokens.admin: ok")
     page.get_by_label("Find in the log").fill("sighup")
     lines = page.get_by_role("region", name="The log of beta").locator("tbody tr")
     expect(lines).to_contain_text(["reading license_file, vendor_keys, tokens"])

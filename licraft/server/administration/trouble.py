@@ -9,7 +9,6 @@ from datetime import date
 from msgspec.structs import replace
 
 from licraft.clock import iso
-from licraft.monitoring import legacy_alerts
 from licraft.monitoring.alerts import Value, alert, unique
 from licraft.pool_bodies import Concern
 from licraft.server.administration import license_alerts
@@ -64,7 +63,7 @@ class Trouble:
         self.own_state = self._servers.own_predicate
         self.notices = Notices(here, events, self.lines, self.advice, self._servers.cut_off)
         self._certificates: dict[str, float] = {}
-        self._files: Sequence[Concern | str] = []
+        self._files: Sequence[Concern] = []
         self._tokens: list[str] = []
         self._sources: list[Callable[[], Iterable[Concern]]] = []
 
@@ -74,11 +73,10 @@ class Trouble:
 
     def note_certificate(self, setting: str, ends_s: float | None) -> None:
         """Note when the certificate in `api.tls` or `peer_tls.ca` expires, as a Unix time."""
-        setting = _CA if _CA in setting else "api.tls"
         if ends_s is not None:
             self._certificates[setting] = ends_s
 
-    def note_files(self, found: Sequence[Concern | str]) -> None:
+    def note_files(self, found: Sequence[Concern]) -> None:
         """Replace the alerts about the files that this server's configuration names."""
         self._files = found
 
@@ -223,13 +221,10 @@ class Trouble:
         for found in (
             *self._keeper.trouble,
             *self._audit_log.trouble,
-            *self._usage_log.trouble,
+            *self._usage_log.alerts,
             *self._files,
         ):
-            if isinstance(found, str):
-                text = found if f"{me}'s" in found else f"server {me}: {found}"
-                yield legacy_alerts.parse(text, me)
-            elif found.about:
+            if found.about:
                 yield found
             else:
                 yield alert(found.code, f"server {me}: {found.text}", me, **found.params)
