@@ -15,7 +15,13 @@ import pytest
 from support.processes import wait_for
 
 from licraft.client import Client
-from licraft.configuration.pool_archive import PoolArchive, SavedFile, read_archive, write_archive
+from licraft.configuration.pool_archive import (
+    PoolArchive,
+    SavedFile,
+    read_archive,
+    usage_in,
+    write_archive,
+)
 from licraft.core.kept import Kept, KeptFor
 from licraft.core.saved_parts import decode_saved, encode_saved
 from licraft.core.table import FeatureSeats
@@ -193,6 +199,10 @@ def test_open_checkouts_keep_their_length_and_an_interrupted_restore_resumes(poo
     assert "has not finished" in refused_save(pool, file)
     run(pool, "pool", "restore", file)
     assert use() == (5, 5)
+    events = [json.loads(line) for part in usage_in(file) for line in part.splitlines()]
+    ends = {event["count"]: event for event in events if event["kind"] == "expired"}
+    assert ends.keys() == {2, 3}
+    assert ends[2]["seconds"] > 0.2
     assert "already has a license" in run(pool, "pool", "restore", file, status=2).stderr
 
 
