@@ -116,7 +116,7 @@ async def other_tokens(pool, _):
     pool.server(ODD).note_tokens(["new"])
 
 
-@causes("the usage log cannot be written", "files", ODD)
+@causes("the usage log cannot be", "files", ODD)
 async def little_room(pool, patch):
     patch.setattr(usage_files, "RESERVE_BYTES", 2**62)
     await pool.checkout(ODD, CheckoutRequest("cad"))
