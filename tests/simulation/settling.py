@@ -6,6 +6,7 @@ These are the promises of liveness; what must never happen is for the checkers.
 from pathlib import Path
 
 from licraft.client.validity import EXPIRED
+from licraft.core.damping import is_flapping
 from licraft.core.kept import KeptFor
 from licraft.core.table import FeatureSeats
 from licraft.testing.pool import InProcessPool
@@ -28,12 +29,14 @@ class Settling:
     async def recover(self) -> int:
         """While clients go on: in `ttl` + 3 leases all serve, and who held a seat holds it.
 
+        That time begins when flapping servers have served their probation.
         Returns how many holds were judged: those with enough time left, at their next
         heartbeat, for a server to be called down and for an election. Whose time ran out while
         it never asked its own server is owed nothing: where that has lost its record, nobody
         else can have the seat from it.
         """
         pool, lease_s = self.pool, self.plan.lease_s
+        await pool.until(lambda: not self._on_probation(), "no server waits", self._probation_s())
         end_s = pool.now() + self.plan.ttl_s + 3 * lease_s
         judged: dict[str, Relied] = {}
         served = known = False
@@ -61,6 +64,18 @@ class Settling:
                     f"faults were mended: {hold.id}, {tenure.reason}"
                 )
         return len(judged)
+
+    def _on_probation(self) -> bool:
+        """Whether a server that has flapped is not up yet."""
+        pool = self.pool
+        states = [pool.server(name).state.servers for name in pool.running]
+        flapping = {s.name for seen in states for s in seen.values() if is_flapping(s.penalty)}
+        return any(not pool.server(name).lease.up for name in pool.running if name in flapping)
+
+    def _probation_s(self) -> float:
+        """The longest probation, and the time for an election and a probe before it."""
+        relied_s = max(self.pool.server(name).state.relied_s for name in self.pool.running)
+        return 1.2 * (relied_s + 4 * self.plan.lease_s)
 
     async def settle(self):
         """Once no client wants anything any more: all seats are there to be had again, soon."""

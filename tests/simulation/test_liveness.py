@@ -6,14 +6,14 @@ import pytest
 from support.mutants import Mutant, assert_killed_by_a_seed
 
 from licraft.core import damping
-from licraft.server.log.health import Health
+from licraft.server.log.health import HealthMonitor
 from simulation.plan import HALF_ALIVE
 from simulation.run import run_plan
 from simulation.scenarios import chosen
 
 MUTANTS = {
     "hanging disk": Mutant(
-        "renews a lease that it cannot hold", {(Health, "may_renew"): lambda self: True}
+        "renews a lease that it cannot hold", {(HealthMonitor, "may_renew"): lambda self: True}
     ),
     "crash loop": Mutant(
         "comes up at once, however often it has failed",

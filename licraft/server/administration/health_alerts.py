@@ -8,14 +8,14 @@ from licraft.monitoring.alerts import alert
 from licraft.pool_bodies import Concern
 from licraft.replication.network_disk import device_of
 from licraft.replication.sync_times import BUCKETS_S
-from licraft.server.log.health import Health
+from licraft.server.log.health import HealthMonitor
 from licraft.server.log.here import Here
 
 
 class HealthAlerts:
-    """Puts the findings of one server's `Health` into words."""
+    """Puts the findings of one server's `HealthMonitor` into words."""
 
-    def __init__(self, here: Here, health: Health) -> None:
+    def __init__(self, here: Here, health: HealthMonitor) -> None:
         self._here = here
         self._health = health
         self._device = device_of(here.config.data_dir)  # Later, the disk may hang.

@@ -33,7 +33,7 @@ _REASONS = {
 }
 
 
-class Health:
+class HealthMonitor:
     """Judges whether this server is fit to hold a lease, and to lead."""
 
     def __init__(self, here: Here) -> None:

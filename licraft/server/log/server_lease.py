@@ -18,7 +18,7 @@ from licraft.core.state import PoolState, ServerStatus
 from licraft.errors import DataError, InvariantBroken
 from licraft.replication.engine import EngineStatus
 from licraft.server.config import ServerConfig
-from licraft.server.log.health import Health
+from licraft.server.log.health import HealthMonitor
 from licraft.server.log.here import Here
 from licraft.server.log.pool_key import PoolKey
 from licraft.server.log.pool_time import PoolTime
@@ -78,7 +78,7 @@ class ServerLease:
         self._proposer = here.proposer
         self._now = here.clock.now
         self._time = time
-        self.health = Health(here)
+        self.health = HealthMonitor(here)
         self._lease = LeaseTerm()
         self._up_due_s = _NEVER
         self._up_proposed_s = float("inf")
