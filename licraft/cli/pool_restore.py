@@ -232,10 +232,11 @@ def _lacks_only_usage(
     pool: PoolOptions, client: Client, seen: PoolView, backup: Backup, file: Path
 ) -> bool:
     """Whether a restore of this backup was interrupted after it installed the license."""
-    if not usage_begin(file) or not backup.is_origin_of(decode_saved(client.saved().state)):
+    saved_begin = usage_begin(file)
+    if not saved_begin or not backup.is_origin_of(decode_saved(client.saved().state)):
         return False
     begins = (longest_log(pool.at(server.url), LONG_AGO).begin for server in seen.servers)
-    return any(begin > backup.time for begin in begins)
+    return any(begin > max(backup.time, saved_begin) for begin in begins)
 
 
 def _restore_usage(pool: PoolOptions, seen: PoolView, file: Path) -> None:
