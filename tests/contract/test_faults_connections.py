@@ -46,13 +46,18 @@ FORGED: Message = {"type": "timeout_now", "term": 3}
 
 def test_s7_a_replaced_connection_still_delivers():
     (other,) = free_ports(1)
-    with stock_exposed([other]) as exposed, contextlib.ExitStack() as callers:
+    with (
+        contextlib.ExitStack() as closing,
+        stock_exposed([other]) as exposed,
+        contextlib.ExitStack() as callers,
+    ):
         (address,) = exposed.others
         node = exposed.transport._nodeAddrToNode[address]
         first, second = (callers.enter_context(intruder(exposed.port)) for _ in range(2))
         first.send(stock_frame(address))
         wait_for(lambda: exposed.transport._connections.get(node))
         before = exposed.transport._connections[node]
+        closing.callback(before._TcpConnection__socket.close)  # PySyncObj forgets it.
         second.send(stock_frame(address))
         wait_for(lambda: exposed.transport._connections[node] is not before)
         overtaken = {"type": "request_vote", "term": 77, "last_log_index": 9, "last_log_term": 9}

@@ -71,6 +71,12 @@ TRIED: dict[str, list[str]] = {
     ],
     "notify.after": [f"notify: {{after: {value}}}" for value in ("2m", "0s", "1d", "25h")],
     "notify.advice": ["notify: {advice: true}", "notify: {advice: false}"],
+    "notify.ca_file": ["notify: {ca_file: company-ca.crt}"],
+    **{
+        f"notify.{chat}": [f"notify: {{{chat}: {{url_file: chat.url}}}}"]
+        for chat in ("mattermost", "slack", "teams")
+    },
+    "notify.pagerduty": ["notify: {pagerduty: {key_file: pagerduty.key}}"],
     "notify.command": ["notify: {command: /usr/local/bin/tell}"],
     "notify.mail": [
         "notify: {mail: {to: [a@b.example], from: c@d.example}}",

@@ -53,7 +53,7 @@ async def test_a_refusal_says_when_the_feature_opens(pool):
         check = await pool.server("alpha").check("cad", 1, "", "ann", "ws12")
         assert not check.granted
         assert "until 12:02 UTC" in check.detail
-        assert "--wait" in check.help
+        assert check.opens == OPENS
 
 
 async def test_all_who_wait_get_their_seats_when_it_opens_and_none_before(pool):

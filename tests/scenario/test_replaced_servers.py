@@ -15,7 +15,8 @@ def grants(pool, name):
 
 async def use(pool, at, times):
     for number in range(times):
-        who = ClientInfo(user="ann", host="h" * 120, app="a" * 120, pid=number)
+        # Checkouts of one user in a loop would be summed up.
+        who = ClientInfo(user=f"user{number}", host="h" * 120, app="a" * 120, pid=number)
         _, seat = await pool.checkout(at, CheckoutRequest("cad", wait=5.0, client=who))
         await pool.checkin(at, seat.token)
         await pool.advance(0.002)

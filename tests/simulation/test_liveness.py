@@ -11,7 +11,7 @@ from simulation.plan import HALF_ALIVE
 from simulation.run import run_plan
 from simulation.scenarios import chosen
 
-MUTANTS = {
+BY_FAULT = {
     "hanging disk": Mutant(
         "renews a lease that it cannot hold", {(HealthMonitor, "may_renew"): lambda self: True}
     ),
@@ -21,6 +21,7 @@ MUTANTS = {
         first_seed=10,
     ),
 }
+MUTANTS = list(BY_FAULT.values())
 
 
 def limp(seed, fault):
@@ -29,9 +30,9 @@ def limp(seed, fault):
 
 
 @pytest.mark.mutant
-@pytest.mark.parametrize("fault", MUTANTS)
+@pytest.mark.parametrize("fault", BY_FAULT)
 def test_a_missing_rule_costs_a_seat(fault):
-    assert_killed_by_a_seed(MUTANTS[fault], lambda seed: limp(seed, fault), range(1, 41))
+    assert_killed_by_a_seed(BY_FAULT[fault], lambda seed: limp(seed, fault), range(1, 41))
 
 
 @pytest.mark.gate

@@ -16,6 +16,7 @@ from support.next_release import Note, note
 
 from licraft.core import codec, versions
 from licraft.core.rules import RULES
+from licraft.replication.engine import EngineStatus
 from licraft.server.log.server_lease import ServerLease
 
 if TYPE_CHECKING:
@@ -33,9 +34,9 @@ def next_release() -> Iterator[None]:
     """What this process can read is the next release's; a server tells the pool its own."""
     _knows.clear()
 
-    def come_up(self: ServerLease, now: float):
+    def come_up(self: ServerLease, now: float, status: EngineStatus):
         with patch.object(versions, "KNOWN", _knows.get(self._config.server, 1)):
-            _come_up(self, now)
+            _come_up(self, now, status)
 
     with (
         patch.object(versions, "KNOWN", NEXT),

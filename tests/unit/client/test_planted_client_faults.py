@@ -184,12 +184,12 @@ MUTANTS = [
     ),
     Mutation(
         "a log handler that raises",
-        {(teller._Log, "_log"): logged_at_once, (Keeper, "_look"): looked_at_no_more},
+        {(teller.Log, "_log"): logged_at_once, (Keeper, "_look"): looked_at_no_more},
         scenario=lambda: Program("log", raises).run(),
     ),
     Mutation(
         "a log handler that waits for a window",
-        {(teller._Log, "_log"): logged_at_once},
+        {(teller.Log, "_log"): logged_at_once},
         scenario=log_to_a_window,
         killed_by="the callback waits for the client",
     ),
