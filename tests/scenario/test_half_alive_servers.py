@@ -153,6 +153,22 @@ async def test_a_leader_with_a_sluggish_disk_serves_on_as_a_follower_that_is_not
         await pool.until(lambda: pool.log.leader == "alpha")
 
 
+async def test_a_leader_whose_slow_links_starve_the_followers_steps_down():
+    """Its own renewals take one round trip, and theirs two."""
+    async with a_pool() as pool:
+        await pool.install({"cad": 6})
+        for step in range(1, 9):  # So gradually that no election times out.
+            for other in ("beta", "gamma"):
+                for way in (("alpha", other), (other, "alpha")):
+                    pool.log.world.network.slow_s[way] = 0.1 * step
+            await pool.advance(0.5)
+        assert pool.log.leader == "alpha"
+        await pool.until(lambda: pool.log.leader in ("beta", "gamma"), within_s=6 * LEASE_S)
+        await pool.advance(LEASE_S)
+        await take(pool, "beta")
+        await take(pool, "gamma")
+
+
 async def test_if_all_disks_are_slow_the_leader_stays_and_all_serve():
     async with a_pool() as pool:
         term = pool.server("alpha").engine.status().term

@@ -39,6 +39,7 @@ class HealthMonitor:
     def __init__(self, here: Here) -> None:
         self._here = here
         self._timely_since_s = self._timely_until_s = -math.inf
+        self._round_trip_s = 0.0
         self._dispensable = False
         """Whether the other live servers are a majority. If not, it serves as best it can."""
         self._probes: set[asyncio.Task[None]] = set()
@@ -53,7 +54,8 @@ class HealthMonitor:
     def note_round_trip(self, proposed_s: float) -> None:
         """Note that an entry which this server proposed at that time has just been applied here."""
         now, lease_s = self._here.now(), self._here.state.lease_s
-        if now - proposed_s > _TIMELY * lease_s:
+        self._round_trip_s = now - proposed_s
+        if self._round_trip_s > _TIMELY * lease_s:
             return
         if now >= self._timely_until_s:
             self._timely_since_s = now
@@ -105,8 +107,8 @@ class HealthMonitor:
         withholds = not (self.may_renew() if up else self.may_come_up())
         if withholds:
             self._probe(status)
-        if status.leads and self._should_step_down(status, withholds=withholds):
-            self._step_down()
+        if status.leads and (why := self._why_step_down(status, withholds=withholds)):
+            self._step_down(why)
         else:
             self._unfit_leader_since_s = math.inf
 
@@ -149,22 +151,27 @@ class HealthMonitor:
         if lags and not lagged and (reason := self.reason()):
             log.warning("%s stops renewing its lease because %s", self._here.name, reason)
 
-    def _should_step_down(self, status: EngineStatus, *, withholds: bool) -> bool:
-        """Whether this leader has no lease or a slow disk, and a majority could do better."""
-        if not withholds and not self.slow_disk:
-            return False
+    def _why_step_down(self, status: EngineStatus, *, withholds: bool) -> str:
+        """Why a majority could do better without this leader; empty if there is no reason."""
         others = [s for s in self._others() if s.name in status.connected]
+        if not self._is_majority(others):
+            return ""
+        compares_disks = self.slow_disk and self._here.state.version >= damping.SINCE
+        if compares_disks and self._is_majority([s for s in others if not s.slow_disk]):
+            return "its disk is slow"
         if withholds:
-            return self._is_majority(others)
-        disks_known = self._here.state.version >= damping.SINCE
-        return disks_known and self._is_majority([s for s in others if not s.slow_disk])
+            return "it cannot hold its lease"
+        # Over a leader's slow links, a follower's renewal takes twice as long as its own.
+        starves = 2 * self._round_trip_s > _TIMELY * self._here.state.lease_s
+        if starves and any(not s.acts or s.penalty for s in others):
+            return "it commits so slowly that followers lose their leases"
+        return ""
 
-    def _step_down(self) -> None:
+    def _step_down(self, why: str) -> None:
         """Stop leading after a whole lease of being unfit: no leader marks itself as down."""
         now, lease_s = self._here.now(), self._here.state.lease_s
         self._unfit_leader_since_s = min(self._unfit_leader_since_s, now)
         if now >= max(self._unfit_leader_since_s + lease_s, self._step_down_due_s):
-            why = "its disk is slow" if self.slow_disk else "it cannot hold its lease"
             log.warning("%s steps down as the leader: %s", self._here.name, why)
             self._step_down_due_s = now + _STEP_ASIDE * lease_s
             self._here.engine.step_down(_STEP_ASIDE * lease_s)
