@@ -41,7 +41,7 @@ EXAMPLES: dict[str, Any] = {
         "refused_restarts": 0,
         "last_refusal": "",
         "reloads": 1,
-        "last_reload": [{"name": "tokens.client", "result": "ok", "detail": ""}],
+        "last_reload": [{"name": "tokens.client", "status": "ok", "detail": ""}],
     },
 }
 

@@ -310,7 +310,7 @@ _OWN = {
     "Credentials.last_refusal": "Why it refused the last one",
     "ReloadReport.steps": "The result of each step",
     "ReloadStep.name": "The setting that names the file, or the word configuration",
-    "ReloadStep.result": "ok, failed or skipped",
+    "ReloadStep.status": "ok, failed or skipped",
     "ReloadStep.detail": "Why the step failed or was skipped, or a remark; may be empty",
     "TokenView.role": "admin or client",
     "TokenView.fingerprint": "The first 8 digits of the token's SHA-256",

@@ -83,7 +83,7 @@ SERVICE_CALLS = (
 EXAMPLES: dict[str, Any] = {
     "ReloadReport": {
         "server": "beta",
-        "steps": [{"name": "api.tls", "result": "skipped", "detail": "not configured"}],
+        "steps": [{"name": "api.tls", "status": "skipped", "detail": "not configured"}],
     },
     "ServerLog": {
         "lines": [{"time": "2026-11-21T12:00:00Z", "level": "info", "text": "connected to beta"}]

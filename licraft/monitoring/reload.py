@@ -11,11 +11,11 @@ class ReloadStep(Struct, frozen=True):
     """One step of a reload. A failed step does not stop the others."""
 
     name: str
-    result: str  # ok | failed | skipped
+    status: str  # ok | failed | skipped
     detail: str = ""
 
     def __str__(self) -> str:
-        return f"{self.name}: {self.result}" + (f": {self.detail}" if self.detail else "")
+        return f"{self.name}: {self.status}" + (f": {self.detail}" if self.detail else "")
 
 
 class ReloadReport(Struct):
@@ -27,4 +27,4 @@ class ReloadReport(Struct):
 
 def failures(steps: list[ReloadStep]) -> list[ReloadStep]:
     """The steps that failed."""
-    return [step for step in steps if step.result == FAILED]
+    return [step for step in steps if step.status == FAILED]

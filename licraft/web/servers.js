@@ -65,8 +65,8 @@ function askToReread(name) {
         return ask(path(name, "reload"), { method: "POST" });
       })) ?? {};
     if (!steps.length) return { said: `${name} is rereading its files. Its log shows any problem.` };
-    const bad = steps.some(({ result }) => result === "failed");
-    const lines = steps.map((step) => `${step.name}: ${step.result}${step.detail && ` (${step.detail})`}`);
+    const bad = steps.some(({ status }) => status === "failed");
+    const lines = steps.map((step) => `${step.name}: ${step.status}${step.detail && ` (${step.detail})`}`);
     return { said: `${name} reread ${bad ? "only some of " : ""}its files. ${lines.join("; ")}.`, bad };
   };
   open(

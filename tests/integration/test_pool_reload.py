@@ -38,7 +38,7 @@ def reload(pool):
 
 
 def failed(steps):
-    return {name for name, step in steps.items() if step["result"] == "failed"}
+    return {name for name, step in steps.items() if step["status"] == "failed"}
 
 
 def alerts(pool, code):
@@ -101,7 +101,7 @@ def test_the_token_that_a_reload_withdraws_still_gets_the_answer(pool):
     path = pool.directory / "admin.token"
     path.write_text(f"Admin-Token\n{NEW}\n")
     answer = pool.ask("beta", "POST", "/v1/servers/beta/reload?report=true")
-    assert (answer.status, answer["steps"][0]["result"]) == (200, "failed")
+    assert (answer.status, answer["steps"][0]["status"]) == (200, "failed")
     roles = [role_of(pool, token) for token in (pool.admin, "Admin-Token", NEW)]
     assert roles == [None, None, "administers"]
 

@@ -105,7 +105,7 @@ class ServerFiles:
                 await _run_step("license_file", self._reload_license),
             ]
             for step in steps:
-                log.log(logging.ERROR if step.result == FAILED else logging.INFO, "reload %s", step)
+                log.log(logging.ERROR if step.status == FAILED else logging.INFO, "reload %s", step)
             self._api.credentials.note_reload(steps)
             # The license keeper and the token files raise their own alerts for these.
             self._failed = [
@@ -220,7 +220,7 @@ class ServerFiles:
             await asyncio.sleep(_LATE_KEYS_S)
             if any(map(os.path.exists, missing)):
                 step = await _run_step("vendor_keys", self._reload_vendor_keys)
-                log.log(logging.ERROR if step.result == FAILED else logging.INFO, "%s", step)
+                log.log(logging.ERROR if step.status == FAILED else logging.INFO, "%s", step)
 
     # -- restarting ---------------------------------------------------------------------------
 
