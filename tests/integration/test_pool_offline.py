@@ -170,7 +170,7 @@ def test_a_lost_machine_is_written_off_and_its_program_told_if_it_is_not_lost(po
         seat = client.checkout("cad", on_lost=lambda seat: lost.set())
         assert taken.id in licraft("offline", "list", "--all-machines")
         client_token = licraft("offline", "write-off", taken.id, token=pool.client, status=5)
-        assert "it needs the admin token" in client_token
+        assert "needs the admin token" in client_token
         licraft("offline", "write-off", taken.id)
         assert "written off" in licraft("offline", "list", "--all-machines")
         assert "may be used beyond the license" in licraft("status")

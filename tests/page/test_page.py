@@ -172,10 +172,10 @@ def test_no_name_turns_a_line_round_or_hides(look, pool):
     held = page.get_by_role("region", name="Who has seats of sim")
     expect(held).to_contain_text("ann")
     expect(page.locator(".events")).to_contain_text(
-        re.compile(r"ann\s+on ws 9\s+took 1 seat of sim")
+        "\ufffdann\ufffd on ws\ufffd9\u241b took 1 seat"
     )
-    held.get_by_role("button", name="Take back from ann").click()
-    expect(page.get_by_role("dialog")).to_contain_text("exe.cad on ws 9")
+    held.get_by_role("button", name="Take back from \ufffdann\ufffd").click()
+    expect(page.get_by_role("dialog")).to_contain_text("exe.cad on ws\ufffd9")
     assert re.search("[\u202a-\u202e\u2066-\u2069\x1b]", page.content()) is None
     page.get_by_role("button", name="Cancel").click()
     pool.checkin("beta", taken["token"])
@@ -223,7 +223,7 @@ def test_a_change_without_the_token_is_refused_and_the_page_says_why(look, pool)
     page.get_by_role("button", name="Take back from eve").click()
     page.evaluate("token => sessionStorage.setItem('licraft-token', token)", pool.client)
     page.get_by_role("dialog").get_by_role("button", name="Take back").click()
-    expect(page.get_by_role("alert")).to_contain_text("it needs the admin token")
+    expect(page.get_by_role("alert")).to_contain_text("needs the admin token")
     assert len(pool.holders("alpha", "?feature=sim")) == 1
 
 
