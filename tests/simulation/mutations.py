@@ -400,7 +400,7 @@ OF_SERVERS = [
             "faults": ("given up",),
         },
         scenario=a_late_designation_takes_no_seat_from_a_client,
-        first_seed=22,
+        first_seed=15,
     ),
     Mutation(
         "reclaims without waiting",
@@ -476,7 +476,7 @@ OF_SERVERS = [
         {(Failover, "heartbeat"): heartbeat_in_one_step},
         40,
         NAPS,
-        first_seed=16,
+        first_seed=27,
     ),
     Mutation(
         "a client confirms though its time is over",
