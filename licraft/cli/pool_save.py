@@ -158,7 +158,8 @@ def _check_replaceable(file: Path, new: Backup, usage_from: datetime) -> None:
             " use --force"
         ) from None
     reason = what_is_lost(old, new)
-    if not reason and old.is_origin_of(new.state) and usage_begin(file) and usage_from > old.time:
+    begin = usage_begin(file) if not reason and old.is_origin_of(new.state) else None
+    if begin and usage_from > max(old.time, begin):
         reason = "the restore from it has not finished, so the pool lacks its usage log"
     if reason:
         raise NotPossible(

@@ -70,6 +70,8 @@ def refused_save(pool, file):
 def test_a_backup_is_replaced_only_by_a_later_one_of_its_pool(pool, file):
     older = file.with_name("older.tgz")
     run(pool, "pool", "save", older)
+    second = pool.get("alpha", "/v1/saved")["time"]  # Backups are told apart by it.
+    wait_for(lambda: pool.get("alpha", "/v1/saved")["time"] > second, 30, "the next second")
     run(pool, "seats", "retire", "cad", "1")
     run(pool, "pool", "save", file)
     first = file.read_bytes()
