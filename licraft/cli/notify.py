@@ -149,7 +149,8 @@ class _Server:
     def test(self) -> NoticeList:
         """Have the server send the test."""
         response = self._request("POST", "/v1/notices/test", _TEST_S)
-        if isinstance(response, Problem) and response.retry_after:  # It has just sent one.
+        if isinstance(response, Problem) and response.retry_after:
+            # The server limits the rate of tests: wait as long as it asks, and try once more.
             time.sleep(min(response.retry_after + 0.1, _MAX_WAIT_S))
             response = self._request("POST", "/v1/notices/test", _TEST_S)
         if isinstance(response, Problem):

@@ -172,7 +172,7 @@ def _wait_for_servers(pool: PoolOptions, client: Client) -> PoolView:
         if news != said:
             say(news)
             said = news
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_S)  # Servers that are not running yet can only be polled.
 
 
 def _refuse_old_server(server: PoolOptions) -> None:
@@ -210,6 +210,7 @@ def _restore_state(client: Client, backup: Backup, wait_s: float) -> None:
     _retry(lambda: client.restore(backup.saved))
     if backup.policy:
         _retry(lambda: client.install_policy(backup.policy, anyway=True))
+    # Until then clients may use seats of the lost servers, so none may be granted.
     time.sleep(max(0.0, safe_s - time.monotonic()))
     if backup.license:
         _retry(lambda: client.install_license(backup.license))
@@ -222,7 +223,7 @@ def _retry(request: Callable[[], object]) -> None:
             request()
         except PoolUnavailable as fault:
             say(f"{fault}; retrying")
-            time.sleep(4 * _POLL_S)
+            time.sleep(4 * _POLL_S)  # Lets the pool finish the last attempt or an election.
         else:
             return
     request()

@@ -15,6 +15,7 @@ OLDEST = "8784bca"
 """The release that is least likely to understand a probe."""
 
 
+# The linter takes the parameters that name the imported fixtures for redefinitions.
 @pytest.mark.parametrize("python", [OLDEST], indirect=True)
 def test_released_servers_take_over_its_seat_and_let_it_return(python, pool, tmp_path):  # noqa: F811
     control = tmp_path / "delay"

@@ -124,7 +124,7 @@ class ServerFiles:
             errors: dict[str, Exception] = {**self._access.reread()}
             self._api.accept(self._access.valid)
             self._note_tokens()
-        except Exception as error:  # noqa: BLE001  # as in `_run_step`
+        except Exception as error:  # noqa: BLE001  # A bug here must not skip the other steps.
             errors = dict.fromkeys(ROLES, error)
         kept = "the access tokens stay as they were"
         details = self._ignored() | {r: f"{kept}: {_describe(e)}" for r, e in errors.items()}
@@ -216,6 +216,7 @@ class ServerFiles:
                 expiries_due_s = time.monotonic() + _EXPIRY_S
                 self._expiries.tell(time.time())
             # Unlike `Path.exists`, this does not raise if a directory is closed to this user.
+            # A few calls of stat() now and then are cheaper than a thread, hence the noqa.
             missing = [path for path in self._key_files if not os.path.exists(path)]  # noqa: ASYNC240
             await asyncio.sleep(_LATE_KEYS_S)
             if any(map(os.path.exists, missing)):

@@ -76,6 +76,7 @@ def _root_cause(error: BaseException) -> BaseException:
 
 def _send(job: dict[str, Any]) -> dict[str, Any]:
     adapter = _Adapter(job)
+    # Apprise creates its own sessions. The patch is safe: this process sends one message.
     requests.Session.get_adapter = lambda *_, **__: adapter  # type: ignore[method-assign]
     path, options = _PLUGINS[job["service"]]
     module, name = path.split(".")

@@ -28,6 +28,7 @@ _Refusals = Mapping[str, tuple[int, bytes]]
 class _PatientSmtp(smtplib.SMTP):
     """Waits longer for the reply to the mail's content than for other replies."""
 
+    # The type stubs also accept other buffers, which `send_message` never passes.
     def data(self, msg: bytes | str) -> tuple[int, bytes]:  # type: ignore[override]
         assert self.sock is not None
         self.sock.settimeout(DATA_TIMEOUT_S)
