@@ -448,6 +448,20 @@ def test_what_leaves_survives_a_crash_after_a_newer_checkout_of_its_id_has_ended
         machine.teardown()
 
 
+def test_a_checkout_stays_revoked_if_another_of_its_id_was_lost_at_the_same_instant():
+    machine = RecordMachine()
+    try:
+        ann, bob = ("ann", "ann", "ws1", 1, "cad"), ("bob", "bob", "ws2", 2, "cad")
+        machine.check_out("D", "cad", 4, ann)
+        machine.forget()
+        machine.receive("D", "cad", 1, bob)
+        machine.check_in("D", revoked=True, crash=False)
+        assert machine.grants.former.fate("D", ALPHA, client=bob) is Fate.OVER
+        assert machine.grants.former.fate("D", ALPHA, client=ann) is Fate.LOST
+    finally:
+        machine.teardown()
+
+
 # Mutants that the machine must kill.
 
 

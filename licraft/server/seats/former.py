@@ -145,7 +145,7 @@ class Former:
     def _at_s(self, id: str, whose: str = "") -> float:
         """The latest note of a checkout, as `_Noted` has it; 0 if there is none."""
         at_s = self._noted.get(id) or self._earlier.get(id, 0.0)
-        return max(at_s, self._at_s(f"{id} {whose}"), key=abs) if whose else at_s
+        return max(at_s, self._at_s(f"{id} {whose}"), key=_precedence) if whose else at_s
 
     def without_lost(self, ids: list[str]) -> list[str]:
         """Leave out the checkouts that this server has lost: all others never come back."""
@@ -182,7 +182,7 @@ class Former:
     def _note(self, id: str, at_s: float, *, on_record: bool = False) -> None:
         """Note when a checkout ended, unless it has ended or begun anew since."""
         known_s = self._at_s(id)
-        if (abs(at_s), at_s < 0) < (abs(known_s), known_s < 0):
+        if _precedence(at_s) < _precedence(known_s):
             return  # The events of two servers come in any order.
         if at_s != known_s or id in self._on_record:
             self._unwritten.append(self._keep(_Noted(id, at_s, on_record)))
@@ -308,6 +308,11 @@ class Former:
                         self._starts, self._since_s = line.starts, line.since_s
         os.truncate(path, whole)
         return whole > 0
+
+
+def _precedence(at_s: float) -> tuple[float, bool]:
+    """Order notes: the later one wins, and in a tie `Fate.OVER`, which is the safe choice."""
+    return abs(at_s), at_s < 0
 
 
 def _wall_s(time: str) -> float:
