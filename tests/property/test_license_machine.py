@@ -46,6 +46,7 @@ from licraft.core.license import LicenseFile
 from licraft.core.outcomes import Outcome
 from licraft.core.versions import KNOWN
 from licraft.errors import LicenseError, NotExecuted, OutcomeUnknown
+from licraft.licensing.license_file import file_numbers
 from licraft.server.config import ServerConfig
 from licraft.server.license.license_copy import previous_of
 from licraft.server.license.license_keeper import LicenseKeeper
@@ -245,6 +246,7 @@ class LicenseMachine(RuleBasedStateMachine):
                 file is not None
                 and (file.pool, file.sequence) == (license.pool, license.sequence)
                 and rows == codes
+                and [file.number(code.signer) for code, _ in file.rows] == file_numbers(license)
             )
 
         if call is not None:
@@ -537,3 +539,21 @@ class LicenseMachine(RuleBasedStateMachine):
 
 TestLicense = LicenseMachine.TestCase
 TestLicense.settings = examples(1, steps=30)
+
+
+def test_a_second_vendors_files_that_differ_only_in_their_number_are_told_apart():
+    ten = ((CODES[0], None),)
+    theirs = ((next(code for code in CODES if code.signer == "stranger"), None),)
+    machine = LicenseMachine()
+    try:
+        machine.form(knows=1, keys=tuple(KEYS))
+        machine.install("alpha", sequence=-1, pool=None, rows=ten, settle=False)
+        machine.all_is_settled()
+        machine.put_on_disk("alpha", "given", sequence=-1, pool=None, rows=theirs)
+        machine.install("alpha", sequence=1, pool=None, rows=ten, settle=True)
+        machine.put_on_disk("alpha", "given", sequence=0, pool=None, rows=theirs)
+        machine.all_is_settled()
+        installed = machine.servers["alpha"].pool.state.license
+        assert (installed.sequence, file_numbers(installed)) == (3, [2, 2])
+    finally:
+        machine.teardown()
