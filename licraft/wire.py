@@ -203,7 +203,8 @@ class Problem(Struct, omit_defaults=True):
     """The answer to a request that failed: a problem document (RFC 9457) with a stable `code`.
 
     `opens` is when a feature that is closed by a rule with hours can be had again, and `say` is
-    the message of the rule that refuses it.
+    the message of the rule that refuses it. `detail` and `summary` are for people and may be
+    reworded; `cause` is stable, and narrows the `code`.
     """
 
     status: int
@@ -221,6 +222,8 @@ class Problem(Struct, omit_defaults=True):
     servers: ServerList | None = None
     opens: str | None = None
     say: str | None = None
+    summary: str | None = None
+    cause: str | None = None
 
 
 class ServerView(Struct, omit_defaults=True):

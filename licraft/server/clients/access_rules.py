@@ -20,6 +20,7 @@ from licraft.policies.policy import Demand, Policy, read_policy
 from licraft.policies.rule import USUAL_PLACE, Rule
 from licraft.policies.times import moment
 from licraft.policies.who import Person
+from licraft.server.clients.problems import feature_problem
 from licraft.server.log.replicated_state import ReplicatedState
 from licraft.wire import ClientInfo, Problem
 
@@ -251,14 +252,16 @@ def _refusal(policy: Policy, feature: str, person: Person, at: datetime) -> Prob
     whom = person.user or person.host or "this program"
     opens = policy.opens(feature, person, at)
     until = f" until {_clock(opens, at, policy.zone)}" if opens else ""
-    detail = f"{feature}: closed to {whom}{until} by line {rule.line} of policy {policy.number}"
+    detail = f"closed to {whom}{until} by line {rule.line} of policy {policy.number}"
     detail += f", `{rule}`"
     if rule.say:
         detail += f": {rule.say}"
     elif not opens and rule.who.everyone and (named := _meant(policy, feature, person)):
         detail += f"; line {named.line} allows `{named.people}`: did it mean {whom}?"
     opens_at = iso(opens.timestamp()) if opens else None
-    return Problem(403, Code.EXCLUDED, detail, opens=opens_at, say=rule.say or None)
+    return feature_problem(
+        403, Code.EXCLUDED, feature, detail, opens=opens_at, say=rule.say or None
+    )
 
 
 def _clock(opens: datetime, at: datetime, zone: tzinfo) -> str:

@@ -18,6 +18,7 @@ from licraft.core.record import Checkout
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 from licraft.replication.engine import EngineStatus
+from licraft.server.clients.problems import feature_problem
 from licraft.server.license.license_keeper import LicenseKeeper
 from licraft.server.log.server_lease import ServerLease
 from licraft.wire import (
@@ -109,7 +110,9 @@ class Answers:
         if not lease.acts():
             why = lease.health.reason() or "it hears no majority of the pool"
             detail = f"{name} does not hold its lease: {why}"
-            return self.elsewhere(Code.NO_QUORUM, detail)
+            refusal = self.elsewhere(Code.NO_QUORUM, detail)
+            refusal.cause = lease.health.cause() or None
+            return refusal
         return None
 
     def drains(self) -> Problem:
@@ -131,18 +134,22 @@ class Answers:
                 # The others' last reports may be older than the result of the search for seats.
                 in_use = max(in_use, seats.deployed - count + 1)
             asked = f"{count} asked for" if count > 1 else "none left"
-            detail = f"{seats.feature}: {asked}, {in_use} of {seats.deployed} seats are in use"
+            detail = f"{asked}, {in_use} of {seats.deployed} seats are in use"
             detail += f", {seats.commuters} offline or booked" if seats.commuters else ""
-            return Problem(
+            return feature_problem(
                 409,
                 code,
+                seats.feature,
                 detail + bound,
                 in_use=in_use,
                 deployed=seats.deployed,
                 waiting=waiting,
             )
         if code is Code.OVERLOADED:
-            return self.elsewhere(code, f"{seats.feature}: too many requests wait here")
+            summary = "too many requests wait here"
+            refusal = self.elsewhere(code, f"{seats.feature}: {summary}")
+            refusal.summary = summary
+            return refusal
         if code is Code.INVALID_REQUEST:
             return self.used_id()
         detail = f"{self._server} could not grant in time"
@@ -173,14 +180,16 @@ class Answers:
             older = seats.versions[place - 1][0]
             detail += f"; {free} seat{'s' if free > 1 else ''} up to {older}"
             detail += f" {'are' if free > 1 else 'is'} free"
-        detail = f"{seats.feature}: {detail}"
-        return Problem(409, Code.NO_SEATS, detail, in_use=in_use, deployed=there)
+        return feature_problem(
+            409, Code.NO_SEATS, seats.feature, detail, in_use=in_use, deployed=there
+        )
 
     def unknown(self, feature: str, state: PoolState) -> Problem:
         """The answer to a request for a feature that the pool does not have."""
         known = ", ".join(sorted(state.table.features)[:20]) or "none: no license is installed"
         detail = f"no feature {feature!r} in this pool; it has {known}"
-        return Problem(404, Code.UNKNOWN_FEATURE, detail, field="feature")
+        cause = None if state.table.features else "no_license"
+        return Problem(404, Code.UNKNOWN_FEATURE, detail, field="feature", cause=cause)
 
     def unlicensed(
         self, seats: FeatureSeats, version: str | None, shared: str = ""
@@ -193,8 +202,8 @@ class Answers:
         if shared and len(seats.versions) > 1:
             newest, _ = self._keeper.terms_of(shared, feature)
         if seats.status is not _VALID:
-            detail = f"{feature}: {license_fault(seats)}"
-        elif (covered := covers(newest, version)) is None:
+            return feature_problem(403, Code.NOT_LICENSED, feature, license_fault(seats))
+        if (covered := covers(newest, version)) is None:
             detail = (
                 f"{feature} is licensed up to version {newest}, which has no order with"
                 f" {version}: ask for a version of the same form"
@@ -202,7 +211,8 @@ class Answers:
         elif not covered:
             detail = f"{feature} is licensed up to version {newest}, not {version}"
         elif not self._keeper.trusts(feature):
-            detail = f"{feature}: {self._server} cannot verify its license code"
+            summary = f"{self._server} cannot verify its license code"
+            return feature_problem(403, Code.NOT_LICENSED, feature, summary)
         else:
             return None
         return Problem(403, Code.NOT_LICENSED, detail)

@@ -28,6 +28,7 @@ from licraft.policies.policy import Demand
 from licraft.proof_texts import vendors_of
 from licraft.server.clients.access_rules import AccessRules
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.problems import feature_problem
 from licraft.server.license.proof import Prover
 from licraft.server.log.here import Here
 from licraft.server.seats.grants import Grants
@@ -179,10 +180,10 @@ class Rights:
             kept = sum(count for key, count in idle.items() if key not in demand.keys)
             asked = f"{request.count} asked for, " if request.count > 1 else ""
             detail = (
-                f"{request.feature}: {asked}{free - kept} of {in_service} seats are free, and"
-                f" {kept} {'is' if kept == 1 else 'are'} kept for others"
+                f"{asked}{free - kept} of {in_service} seats are free, and"
+                f" {kept} {'is' if kept == 1 else 'are'} kept for others by policy {policy.number}"
             )
-            return Problem(403, Code.LIMIT_REACHED, f"{detail} by policy {policy.number}")
+            return feature_problem(403, Code.LIMIT_REACHED, request.feature, detail)
         rule = policy.rule_at(lack)
         who = "this group"
         if request.client and rule is None:
@@ -190,8 +191,8 @@ class Rights:
             who = request.client.host if by_host else request.client.user
         whose = f"`{rule}` in line {rule.line} of" if rule else "the limit for each in"
         has = f"{who} has {used} {'seat' if used == 1 else 'seats'}"
-        detail = f"{request.feature}: {has}, and may have {most} by {whose} policy {policy.number}"
-        return Problem(403, Code.LIMIT_REACHED, detail)
+        detail = f"{has}, and may have {most} by {whose} policy {policy.number}"
+        return feature_problem(403, Code.LIMIT_REACHED, request.feature, detail)
 
     def room(self, request: CheckoutRequest, demand: Demand, most: int) -> int:
         """For how many seats, up to `most`, a checkout would get a right now."""
@@ -208,11 +209,13 @@ class Rights:
             return None
         sold = self._prover.sold(request.feature, vendors_of(request.nonce or ""))
         detail = (
-            f"{request.feature}: none left, {proved} of {sold.seats} seats are in use that this"
+            f"none left, {proved} of {sold.seats} seats are in use that this"
             " program trusts: its vendor bound them to this pool's key, and not the other"
             f" {sold.beside}"
         )
-        return Problem(409, Code.NO_SEATS, detail, in_use=proved, deployed=sold.seats)
+        return feature_problem(
+            409, Code.NO_SEATS, request.feature, detail, in_use=proved, deployed=sold.seats
+        )
 
     def _none_for_version(
         self, request: CheckoutRequest, seats: FeatureSeats, demand: Demand
@@ -223,9 +226,9 @@ class Rights:
         asked = feature, versions, version, count
         place = rights.full(*asked)
         if not place and rights.kept(*asked, demand.newer, demand.keys, self._state.version):
-            detail = f"{feature}: the seats for version {version} that are free are kept for others"
+            detail = f"the seats for version {version} that are free are kept for others"
             policy = self._rules.policy.number
-            return Problem(403, Code.LIMIT_REACHED, f"{detail} by policy {policy}")
+            return feature_problem(403, Code.LIMIT_REACHED, feature, f"{detail} by policy {policy}")
         if not place:
             return None
         in_use = rights.beyond(feature, versions, place)

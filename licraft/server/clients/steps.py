@@ -18,6 +18,7 @@ from licraft.core.site_commands import LendBooked, ReturnBooked
 from licraft.core.state import PoolState
 from licraft.people import same_user
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.problems import feature_problem
 from licraft.server.clients.ways import Does, Way
 from licraft.server.log.here import Here
 from licraft.server.seats.grants import Grants
@@ -72,8 +73,8 @@ class Steps:
         if seats is None:
             return self._answers.unknown(feature, state)
         if not same_user(user, client[1]):
-            detail = f"{feature}: the booking of job {job} is for {user or 'nobody'}"
-            return Problem(403, Code.NOT_AUTHORIZED, detail, field="booking")
+            detail = f"the booking of job {job} is for {user or 'nobody'}"
+            return feature_problem(403, Code.NOT_AUTHORIZED, feature, detail, field="booking")
         kept = state.kept.get(booked_id(job, feature))
         lent = kept.lent.get(id) if kept is not None else None
         if lent is not None and lent.server != self._here.name:
@@ -88,18 +89,21 @@ class Steps:
         feature, state = request.feature, self._state
         kept = state.kept.get(booked_id(job, feature))
         if kept is None:
-            detail = f"{feature}: the booking of job {job} begins at"
+            detail = f"the booking of job {job} begins at"
             detail += f" {iso(state.bookings[job].from_s)}, when its seats are there"
-            return Problem(409, Code.NO_SEATS, detail)
+            return feature_problem(409, Code.NO_SEATS, feature, detail)
         if state.table.features[feature].over:
-            detail = f"{feature}: more seats are in use than the license has"
-            return Problem(409, Code.NO_SEATS, f"{detail}: none is granted until they are back")
+            detail = "more seats are in use than the license has"
+            detail += ": none is granted until they are back"
+            return feature_problem(409, Code.NO_SEATS, feature, detail)
         if request.count <= kept.idle and request.id not in kept.lent:
             return None
         used = kept.count - kept.idle
         asked = f"{request.count} asked for, " if request.count > 1 else ""
-        detail = f"{feature}: {asked}{used} of the {kept.count} seats of job {job} are in use"
-        return Problem(409, Code.NO_SEATS, detail, in_use=used, deployed=kept.count)
+        detail = f"{asked}{used} of the {kept.count} seats of job {job} are in use"
+        return feature_problem(
+            409, Code.NO_SEATS, feature, detail, in_use=used, deployed=kept.count
+        )
 
     async def lend(
         self, id: str, feature: str, count: int, client: ClientFields
