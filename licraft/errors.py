@@ -35,6 +35,9 @@ from __future__ import annotations
 class LicraftError(Exception):
     """Base of all exceptions of licraft."""
 
+    cause: str = ""
+    """A stable name that narrows the error's `code`, such as `no_license`; often empty."""
+
 
 class SettingsError(LicraftError):
     """The configuration is not usable; `problems` has one line for each fault."""
@@ -62,8 +65,9 @@ class TextError(LicraftError):
 class LicenseError(LicraftError):
     """A license code or license file cannot be used; `code` is the HTTP API's code for it."""
 
-    def __init__(self, detail: str, code: str = "invalid_license") -> None:
+    def __init__(self, detail: str, code: str = "invalid_license", cause: str = "") -> None:
         self.code = code
+        self.cause = cause
         super().__init__(detail)
 
 
@@ -108,9 +112,12 @@ class ClientError(LicraftError):
 
     server: str | None = None
     """The URL of the server that said so; None if it was none, or several."""
+    field: str | None = None
+    """The field of the request that the server objected to, if it named one."""
 
-    def __init__(self, detail: str, code: str = "") -> None:
+    def __init__(self, detail: str, code: str = "", cause: str = "") -> None:
         self.code = code
+        self.cause = cause
         super().__init__(detail)
 
 

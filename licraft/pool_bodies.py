@@ -107,6 +107,27 @@ class AskNote(Struct, frozen=True):
     note: str
 
 
+class AuditValue(Struct, frozen=True, omit_defaults=True):
+    """One value of the pool's state, before or after a change."""
+
+    name: str
+    value: str = ""
+    feature: str = ""
+
+
+class AuditChange(Struct, frozen=True, omit_defaults=True):
+    """The structured form of an audit record. It is derived from the record, and is not hashed."""
+
+    action: str = ""
+    params: dict[str, str] = {}
+    user: str = ""
+    role: str = ""
+    effect: str = ""
+    code: str = ""
+    before: list[AuditValue] = []
+    after: list[AuditValue] = []
+
+
 class AuditLine(Struct, frozen=True):
     """One change by an administrator, as `core.audit` records it.
 
@@ -124,6 +145,7 @@ class AuditLine(Struct, frozen=True):
     outcome: str
     previous: str
     sha256: str
+    change: AuditChange | None = None
 
 
 class AuditView(Struct):

@@ -134,12 +134,13 @@ def _nameless_queue(found: QueueList) -> QueueList:
 def _nameless_check(check: Check) -> Check:
     """A check without holders, and without the reasons that quote a rule or name a holder."""
     if check.granted or check.reason in (Code.NOT_LICENSED, Code.UNKNOWN_FEATURE):
-        detail = check.detail
-    elif check.reason == Code.NO_SEATS:
-        detail = f"{check.feature}: too few are free, {check.in_use} of {check.in_service} in use"
+        return msgspec.structs.replace(check, holders=[], say="")
+    if check.reason == Code.NO_SEATS:
+        summary = f"too few are free, {check.in_use} of {check.in_service} in use"
     else:
-        detail = f"{check.feature}: a rule of the pool refuses it"
-    return msgspec.structs.replace(check, detail=detail, holders=[], say="")
+        summary = "a rule of the pool refuses it"
+    detail = f"{check.feature}: {summary}"
+    return msgspec.structs.replace(check, detail=detail, summary=summary, holders=[], say="")
 
 
 def _public_event(event: PoolEvent) -> PoolEvent | None:

@@ -32,4 +32,4 @@ def watch_events(
 
 def _without_audit(event: PoolEvent) -> PoolEvent:
     text = _WITHOUT_AUDIT.get(event.kind)
-    return event if text is None else replace(event, text=text)
+    return event if text is None else replace(event, text=text, change=None)

@@ -183,6 +183,7 @@ def _received(lines: Iterable[AuditLine], faults: list[str]) -> list[AuditRecord
     for line in lines:
         fields = msgspec.structs.asdict(line)
         sha256 = fields.pop("sha256")
+        del fields["change"]  # It is derived from the record.
         record = AuditRecord(**fields)
         if record.sha256 != sha256:
             faults.append(f"the pool: record {record.number} does not fit its hash")

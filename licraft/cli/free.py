@@ -37,7 +37,7 @@ def free(pool: PoolOptions, feature: str, user: str | None, host: str | None) ->
         with pool.client() as client:
             check = client.check(feature, user=user, host=host)
         if check.reason == "unknown_feature":
-            raise UnknownFeature(check.detail, check.reason)
+            raise UnknownFeature(check.detail, check.reason, check.cause)
         unused = check.unused
     pool.print({"feature": feature, "free": unused}, str(unused))
     return OK

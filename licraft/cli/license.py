@@ -80,7 +80,9 @@ def request(pool: PoolOptions) -> None:
     with pool.client() as client:
         seen = client.pool()
     if not seen.pool_key:
-        raise PoolUnavailable(f"server {seen.server} has not joined its pool yet")
+        raise PoolUnavailable(
+            f"server {seen.server} has not joined its pool yet", cause="no_quorum"
+        )
     name, key = printable(seen.pool), printable(seen.pool_key)
     pool.print(
         {"pool": seen.pool, "pool_key": seen.pool_key},

@@ -84,10 +84,10 @@ def answer(check: Check) -> str:
         return f"Yes: {seats(check.unused, check.feature)} {are} free."
     if check.reason == "unknown_feature":
         return f"{check.detail[:1].upper()}{check.detail[1:]}."
-    if not check.detail.startswith(f"{check.feature}: "):
+    if not check.summary:
         return f"No: {check.detail}."
     asked = "No seat" if check.count == 1 else f"Not {check.count} seats"
-    return f"{asked} of {check.detail}."
+    return f"{asked} of {check.feature}: {check.summary}."
 
 
 def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:

@@ -39,6 +39,7 @@ class Elsewhere(Struct, frozen=True):
     code: str = ""
     retry_after_s: float = 0.0
     servers: ServerList | None = None
+    cause: str = ""
 
     @property
     def did_nothing(self) -> bool:
@@ -101,6 +102,7 @@ def understand(answer: Answer | NoAnswer, body_type: type[T]) -> T | LicraftErro
             problem.code,
             min(max(after, 0.0), MAX_RETRY_AFTER_S),
             problem.servers,
+            problem.cause or "",
         )
     final = error_of(problem)
     if isinstance(final, ClientError):
@@ -111,11 +113,12 @@ def understand(answer: Answer | NoAnswer, body_type: type[T]) -> T | LicraftErro
 def error_of(problem: Problem) -> LicraftError:
     """The exception for a problem that every server would answer alike."""
     detail = _line(problem.detail) or problem.code
-    if problem.field and problem.field not in detail:
+    if problem.field and problem.status == 400:  # The request is malformed: say where.
         detail = f"{_line(problem.field)}: {detail}"
     if problem.code in _LICENSE_CODES:
-        return LicenseError(detail, problem.code)
-    error = _ERRORS.get(problem.code, Denied)(detail, problem.code)
+        return LicenseError(detail, problem.code, problem.cause or "")
+    error = _ERRORS.get(problem.code, Denied)(detail, problem.code, problem.cause or "")
+    error.field = problem.field
     if isinstance(error, Denied):
         error.in_use, error.deployed = problem.in_use, problem.deployed
         error.waiting, error.opens = problem.waiting, problem.opens
@@ -126,7 +129,10 @@ def unavailable(refusals: list[Elsewhere]) -> PoolUnavailable:
     """The error when no server could help, with the reason of each."""
     said = "; ".join(f"{refusal.url}: {refusal.detail}" for refusal in refusals)
     code = next((refusal.code for refusal in refusals if refusal.code), "unreachable")
-    return PoolUnavailable(f"no license server could answer ({said})", code)
+    causes = [refusal.cause or refusal.code for refusal in refusals if refusal.code]
+    # A lost quorum explains the other refusals too.
+    cause = "no_quorum" if "no_quorum" in causes else next(iter(causes), "")
+    return PoolUnavailable(f"no license server could answer ({said})", code, cause)
 
 
 def _problem(answer: Answer) -> Problem | None:

@@ -74,7 +74,7 @@ MAY_END = (NoSeatsAvailable, LimitReached)
 """The denials that a server gives when the time to wait is over: seats may come back."""
 _OLDER = "not_found"
 _NEWER = ("`waited`", "`booking`", "`instead_of`")
-"""The fields that servers of version 0.1 refuse."""
+"""Legacy: the fields that released servers refuse, as their fixed message quotes them."""
 TELL_WAITED_S = 1.0
 """A request leaves out `waited` below this time: older servers refuse the field."""
 DISOWN_S, MAX_DISOWN_S = 1.0, 27.0
@@ -300,6 +300,7 @@ class Granter:
     def _asks_again(self, talk: _Talk, url: str, denial: LicraftError) -> bool:
         """Whether to ask the same server again after a denial; raises one that is final."""
         wish = talk.wish
+        # This reads only the fixed refusal text of released servers.
         names_newer = isinstance(denial, InvalidRequest) and any(n in str(denial) for n in _NEWER)
         if names_newer and url not in wish.older:
             wish.older.add(url)

@@ -401,7 +401,7 @@ class MachineSeats:
                 (self.files.keep if held else self.files.save)(saved)
                 self.files.remove(ticket.id, RETURNING)
             if isinstance(error, PoolUnavailable) and error.code != "outcome_unknown":
-                raise PoolUnavailable(f"{name} is kept: {error}", error.code) from None
+                raise PoolUnavailable(f"{name} is kept: {error}", error.code, error.cause) from None
             raise with_pool(error, ticket) from None
         finally:
             places.free()

@@ -130,7 +130,8 @@ class AsyncOfflineCalls(AsyncPoolCalls):
         try:
             return await self._granter.grant_all(request)
         except PoolUnavailable as error:
-            raise PoolUnavailable(f"{error}; {why}" if why else str(error), error.code) from None
+            detail = f"{error}; {why}" if why else str(error)
+            raise PoolUnavailable(detail, error.code, error.cause) from None
 
 
 class OfflineCalls(PoolCalls):

@@ -96,7 +96,7 @@ def read_license_file(text: str, keys: Iterable[VendorPublicKey], pool: str) -> 
             " vendor.pub where the configuration's `vendor_keys` names it, reload the server, and"
             " install again"
         )
-    _refuse(
+    untrusted = (
         _at(
             document,
             index,
@@ -107,6 +107,7 @@ def read_license_file(text: str, keys: Iterable[VendorPublicKey], pool: str) -> 
         for index, code in enumerate(file.codes)
         if not code.trusted
     )
+    _refuse(untrusted, cause="untrusted_vendor")
     return file
 
 
@@ -334,7 +335,7 @@ def _refuse_unknown_keys(mapping: Mapping[Any, Any], known: tuple[str, ...], wha
         )
 
 
-def _refuse(faults: Iterable[str]) -> None:
+def _refuse(faults: Iterable[str], cause: str = "") -> None:
     """Raise one LicenseError for all faults, if there are any."""
     if found := list(faults):
-        raise LicenseError("; ".join(first_of(found)))
+        raise LicenseError("; ".join(first_of(found)), cause=cause)

@@ -14,7 +14,7 @@ class Check(Struct):
     checkout would get, `help` its remedy for now. `holders` have the seats, the longest first, at
     most 100. `place` is the place in the queue that a new request would get, and `usual` for how
     many seconds people have waited of late. If a rule refuses the checkout, `say` is that rule's
-    message, and `opens` when its hours end.
+    message, and `opens` when its hours end. `summary` and `cause` are those of the problem.
     """
 
     feature: str
@@ -33,3 +33,5 @@ class Check(Struct):
     contact: str = ""
     say: str = ""
     opens: str = ""
+    summary: str = ""
+    cause: str = ""

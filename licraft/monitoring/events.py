@@ -6,6 +6,7 @@ from enum import Enum
 
 from msgspec import Struct
 
+from licraft.pool_bodies import AuditChange
 from licraft.wire import ClientInfo
 
 LINGERING = "lingering."
@@ -91,6 +92,8 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     licensed: dict[str, SeatChange] | None = None  # of a license: the features that it changed
     # Of an ask: the colleague. In a log without names: the same for one user on one day.
     asker: str = ""
+    summary: str = ""  # of a single denial: its reason, without the feature's name
+    change: AuditChange | None = None  # of an audit record, without `before` and `after`
 
 
 class EventList(Struct):

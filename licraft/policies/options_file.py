@@ -366,7 +366,11 @@ def _list(
     if len(words) > 2:
         doubts.append(f"a name has no spaces: only `{words[1]}` counts")
     rule = ImportedRule(_VERBS.get(keyword, ""), feature, people, line.number)
-    if keyword == "MAX":
+    verdict = Verdict.CHANGED if license else Verdict.KEPT
+    if keyword == "MAX" and (kind, feature) in reading.limited_for_all:
+        verdict = Verdict.NO_EFFECT
+        doubts += ["it is void", f"a line before is for all {kind}s"]
+    elif keyword == "MAX":
         doubts += _limit(reading, rule, kind, seats)
     elif keyword == "RESERVE":
         which = (("version", version),) if version else ()
@@ -387,9 +391,6 @@ def _list(
         doubts.append("capital letters count: write the name without `=` if they should not")
     if kind == "user" and (domain := _domain(words[1:2])):
         doubts.append(domain)
-    verdict = Verdict.CHANGED if any("all licenses" in doubt for doubt in doubts) else Verdict.KEPT
-    if "it is void" in doubts:
-        verdict = Verdict.NO_EFFECT
     found.note(line.number, line.text, verdict, "; ".join(doubts))
 
 
@@ -403,8 +404,6 @@ def _limit(reading: _Reading, rule: ImportedRule, kind: str, seats: int) -> list
     A line for all users limits each user, except users that an earlier line names. A later line for
     a user has no effect. The same holds for groups.
     """
-    if (kind, rule.features) in reading.limited_for_all:
-        return ["it is void", f"a line before is for all {kind}s"]
     if rule.people == _ALL_GROUPS:
         reading.limited_for_all.add((kind, rule.features))
         groups = [f"group {_group_name(key)}" for key in reading.members if key[0] == "group"]
@@ -437,9 +436,9 @@ def _number(reading: _Reading, line: _Line, keyword: str) -> None:
         reading.found.note(line.number, line.text, Verdict.NO_EFFECT, why)
         return
     number, feature, doubts = int(words[0]), words[1], []
-    if match := _QUALIFIER.fullmatch(feature):
-        feature = match["name"]
-        doubts.append(f"for all licenses of the feature, not only `{match['what']}`")
+    if qualified := _QUALIFIER.fullmatch(feature):
+        feature = qualified["name"]
+        doubts.append(f"for all licenses of the feature, not only `{qualified['what']}`")
     feature = feature.replace(",", "?")
     rule = ImportedRule(_TIMES.get(keyword, "overdraft"), feature, EVERYONE, line.number)
     match _BOUNDS.get(keyword):
@@ -460,7 +459,7 @@ def _number(reading: _Reading, line: _Line, keyword: str) -> None:
                     number = _LEAST_IDLE_S
                     doubts.append("an hour is RLM's least time")
             reading.times.append(replace(rule, more=(("time", shown_duration(number)),)))
-    verdict = Verdict.CHANGED if any("all licenses" in doubt for doubt in doubts) else Verdict.KEPT
+    verdict = Verdict.CHANGED if qualified else Verdict.KEPT
     reading.found.note(line.number, line.text, verdict, "; ".join(doubts))
 
 

@@ -18,6 +18,7 @@ from licraft.core.events import (
 )
 from licraft.core.kept import KeptFor
 from licraft.core.license import CodeStatus
+from licraft.monitoring.audit_changes import decode_change
 from licraft.monitoring.client_names import shown
 from licraft.monitoring.events import EventKind, SeatChange
 from licraft.replication.engine import EngineStatus
@@ -27,7 +28,7 @@ from licraft.server.log.here import Here
 from licraft.server.log.server_lease import ServerLease
 
 _NAMED = 5
-_SHARES = ("set distribution", "add allocations", "set borrowing")
+_SHARES = ("set_distribution", "add_allocations", "set_borrowing")
 
 
 class News:
@@ -80,9 +81,11 @@ class News:
                     changed = {}
         if self._here.state.audit.count > self._audited:
             for record in self._here.state.audit.after(self._audited) if proposed else ():
-                shares = record.what.startswith(_SHARES)
+                change = decode_change(record.who, record.what, record.outcome)
+                shares = change.action in _SHARES
                 kind = EventKind.DISTRIBUTION if shares else EventKind.ADMINISTRATION
-                self._events.tell(kind, f"{record.who}: {record.what} ({record.outcome})")
+                text = f"{record.who}: {record.what} ({record.outcome})"
+                self._events.tell(kind, text, change=change)
             self._audited = self._here.state.audit.count
 
     def _seats(self, event: Event) -> None:

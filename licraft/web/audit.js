@@ -1,8 +1,7 @@
-// Says the records of the audit in words. Their texts never change: see `licraft/core/rules/audited.py`.
+// Describes audit records from their structured `change`. Servers of earlier releases send none:
+// their records are shown as they are stored.
 
 import { count, listed, sentence } from "./words.js";
-
-const ORDERS = { reload: "had $1 reread its files", restart: "restarted $1", stop: "shut $1 down" };
 
 const SETTINGS = {
   ttl_s: "the time to live",
@@ -14,73 +13,78 @@ const SETTINGS = {
   mail_to: "the addresses for notices",
 };
 
-const shares = (text) => listed(text.replaceAll(":", " ").split("^"), Infinity);
+const seats = (number, feature) => `${count(Math.abs(number), "seat")} of ${feature}`;
+const shares = (distribution) => listed(distribution.replaceAll(":", " ").split("^"), Infinity);
 
-function settings(_, fields) {
-  const named = Object.keys(SETTINGS).filter((name) => fields.includes(` ${name}=`));
-  return `set ${listed(named.map((name) => SETTINGS[name]), Infinity) || "the pool's settings"}`;
+function setPool({ settings = "" }) {
+  const named = settings.split(",").flatMap((name) => SETTINGS[name] ?? []);
+  return `set ${listed(named, Infinity) || "the pool's settings"}`;
 }
 
-function retired(_, feature, number, server) {
-  const seats = `${count(Math.abs(number), "seat")} of ${feature}`;
-  return (number < 0 ? `retired ${seats}` : `put ${seats} into service`) + (server ? ` at ${server}` : "");
-}
+/** A description of each action, from its parameters. It is falsy if they are missing. */
+const ACTIONS = {
+  install_license: ({ sequence, codes }) => sequence && `installed license file ${sequence} with ${count(Number(codes), "code")}`,
+  install_policy: ({ number }) => number && `installed policy ${number}`,
+  set_pool: setPool,
+  add_administrator: ({ name, role }) => name && `made a token for ${name}, who ${role}`,
+  remove_administrator: ({ name }) => name && `withdrew the token of ${name}`,
+  remove_authorization: ({ count: number, feature, holder }) =>
+    holder ? `took ${seats(number, feature)} back from ${holder}` : "took back a checkout whose holder is not known",
+  serve_first: ({ feature, holder }) => holder && `put ${holder} first in the queue for ${feature}`,
+  end_kept: ({ id, feature }) => id && `wrote off the offline seats ${id} of ${feature}`,
+  end_booking: ({ job }) => job && `ended the booking of job ${job}`,
+  drain: ({ server, on }) => server && `${on === "True" ? "drained" : "undrained"} ${server}`,
+  signal_server: ({ server, signal }) =>
+    ({ reload: `had ${server} reread its files`, restart: `restarted ${server}`, stop: `shut ${server} down` })[signal],
+  prefer_leader: ({ server }) => server && `had ${server} lead`,
+  add_server: ({ server }) => server && `added the server ${server}`,
+  remove_server: ({ server }) => server && `removed the server ${server}`,
+  set_distribution: ({ feature, distribution }) =>
+    feature && (distribution ? `distributed ${feature}: ${shares(distribution)}` : `ended the distribution of ${feature}`),
+  add_allocations: ({ feature, count: number, server }) =>
+    feature &&
+    (number < 0 ? `retired ${seats(number, feature)}` : `put ${seats(number, feature)} into service`) +
+      (server ? ` at ${server}` : ""),
+  set_borrowing: ({ feature }) => feature && `set the limits of borrowing for ${feature}`,
+  set_clock: () => "set the pool's clock back",
+  restore_pool: ({ pool }) => pool && `restored the saved pool ${pool}`,
+};
 
-/** Each command as the audit has it, and its words. */
-const WORDS = [
-  [/^install license license=number (\d+) of (\d+) codes.*/s, (_, file, codes) => `installed license file ${file} with ${count(Number(codes), "code")}`],
-  [/^install policy policy=number (\d+).*/s, "installed policy $1"],
-  [/^set pool(.*)/s, settings],
-  [/^add administrator name=(.*) role=(\w+).*/s, "made a token for $1, who $2"],
-  [/^remove administrator name=(.*)/s, "withdrew the token of $1"],
-  [/^remove authorization id=.* holder=(\d+) of (.*?), (.*)/s, (_, seats, feature, who) => `took ${count(Number(seats), "seat")} of ${feature} back from ${who}`],
-  [/^remove authorization id=.*/s, "took back a checkout whose holder is not known"],
-  [/^serve first id=.* who=(\d+) of (.*?), (.*)/s, "put $3 first in the queue for $2"],
-  [/^end kept id=(.*) feature=(.*) why=written off$/s, "wrote off the offline seats $1 of $2"],
-  [/^end booking job=(.*) why=.*/s, "ended the booking of job $1"],
-  [/^drain server=(\S+) on=True$/, "drained $1"],
-  [/^drain server=(\S+) on=False$/, "undrained $1"],
-  ...Object.entries(ORDERS).map(([to, words]) => [new RegExp(`^signal server server=(\\S+) to=${to}$`), words]),
-  [/^prefer leader server=(\S+)$/, "had $1 lead"],
-  [/^add server member=\(name=(\S+).*/s, "added the server $1"],
-  [/^remove server server=(\S+)$/, "removed the server $1"],
-  [/^set distribution feature=(.*) target=(.*)/s, (_, feature, target) => `distributed ${feature}: ${shares(target)}`],
-  [/^set distribution feature=(.*)/s, "ended the distribution of $1"],
-  [/^add allocations feature=(.*) count=(-?\d+)(?: to=(\S+))?$/s, retired],
-  [/^set borrowing feature=(.*?)(?: server=\S+)? limits=.*/s, "set the limits of borrowing for $1"],
-  [/^set clock .*/s, "set the pool's clock back"],
-  [/^restore pool saved=(\S+) .*/s, "restored the saved pool $1"],
-];
+const describe = (change) => change && ACTIONS[change.action]?.(change.params ?? {});
 
-/** The `what` of a record in words; as it is if this release has none. */
-function did(what) {
-  const [form, words] = WORDS.find(([one]) => one.test(what)) ?? [];
-  return form ? what.replace(form, words) : what;
-}
-
-export const change = (what) => sentence(did(what));
+export const action = ({ change, what }) => sentence(describe(change) || what);
 
 /** A person's name, else the kind of token: without the token's fingerprint. */
-export function person(who) {
-  const [, token, typed] = /^(admin|client) [0-9a-f]{8}(?: \((.*)\))?$/s.exec(who) ?? [];
-  if (token) return typed ? `${typed} (${token} token)` : `${token} token`;
-  return who.replace(/ \((administers|reads) [0-9a-f]{8}\)$/, "");
+export function person({ change, who }) {
+  if (!change) return who;
+  const { user = "", role } = change;
+  if (!role) return user;
+  return user ? `${user} (${role} token)` : `${role} token`;
 }
 
-/** The `before` or `after` of a record without digests, empty parts, and the parts that `change` names. */
-export const state = (text) =>
-  text
-    .split(", ")
-    .filter((part) => !/^(sha256 \w+|license \d+|codes \d+|policy number .*|role \w+|.* -)$/.test(part))
-    .join(", ")
-    .replace(/\bcommuters (\d+)/, "offline or booked $1")
-    .replace(/\bfree (\d+)/, "in the free pool $1");
+/** Digests, and values that the description of the action already has. */
+const HIDDEN = ["sha256", "license", "codes", "policy", "role"];
+const LABELS = { commuters: "offline or booked", free: "in the free pool" };
 
-export const outcome = (text) =>
-  ({ none: "no effect", stale: "no effect" })[text] ?? text.replace(" ", ": ").replaceAll("_", " ");
+/** The values of a record `when` is "before" or "after". */
+export function state(record, when) {
+  if (!record.change) return record[when];
+  return (record.change[when] ?? [])
+    .filter(({ name, value }) => value && !HIDDEN.includes(name))
+    .map(({ name, feature, value }) => [LABELS[name] ?? name.replaceAll("_", " "), feature, value].filter(Boolean).join(" "))
+    .join(", ");
+}
 
-const TOLD = /^(.*?): ((?:install|set|add|remove|serve|end|drain|signal|prefer|restore) .*) \(([a-z_ ]+)\)$/s;
+export function outcome({ change, outcome: stored }) {
+  if (!change) return stored;
+  const { effect, code } = change;
+  if (code) return `${effect}: ${code.replaceAll("_", " ")}`;
+  return ["none", "stale"].includes(effect) ? "no effect" : effect;
+}
 
-/** The text of an event in words, if it is that of a record. */
-export const told = (text) =>
-  text.replace(TOLD, (_, who, what, end) => `${person(who)} ${did(what)}${end === "done" ? "" : ` (${outcome(end)})`}`);
+/** The description of an event that reports an audit record; the text of any other event. */
+export function eventText(event) {
+  const did = describe(event.change);
+  if (!did) return event.text || event.kind;
+  return `${person(event)} ${did}${event.change.effect === "done" ? "" : ` (${outcome(event)})`}`;
+}

@@ -2,7 +2,7 @@
 
 import { address, view } from "./address.js";
 import { mayAudit, mayChange } from "./api.js";
-import { told } from "./audit.js";
+import { eventText } from "./audit.js";
 import { askToDrain } from "./changes.js";
 import { isHeard } from "./headline.js";
 import { html } from "./library.js";
@@ -79,11 +79,10 @@ function Borrows() {
     </ul>`;
 }
 
-/** The audit log's line on a checkout that was taken back: the event `revoked` says it in words. */
-const REVOKED = /: remove authorization id=.*\(done\)$/s;
+/** The audit record of a revoked checkout repeats the `revoked` event. */
+const isRevocation = (change) => change?.action === "remove_authorization" && change.effect === "done";
 
-const matters = ({ kind, checkout = "", text = "" }) =>
-  kind !== "refused" && !lingers(checkout) && !(kind === "administration" && REVOKED.test(text));
+const matters = ({ kind, checkout = "", change }) => kind !== "refused" && !lingers(checkout) && !isRevocation(change);
 
 function whyNone() {
   if (crowded.value)
@@ -130,7 +129,7 @@ function Told({ event }) {
   const did = DID[event.kind];
   if (event.kind === "missed") return `${event.count} events are missing here`;
   if (event.kind === "offline" && !event.text) return html`The offline seats of <b>${event.feature}</b> have changed`;
-  if (!did || !event.feature) return html`<bdi>${quoted(dated(told(event.text || event.kind)))}</bdi>`;
+  if (!did || !event.feature) return html`<bdi>${quoted(dated(eventText(event)))}</bdi>`;
   const what = `${did} ${count(event.count, "seat")} of`;
   return html`<${Who} client=${event.client} /> ${what} <b>${event.feature}</b>`;
 }

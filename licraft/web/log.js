@@ -3,26 +3,26 @@
 import { address, adjust, view } from "./address.js";
 import { mayChange } from "./api.js";
 import { Unread, useAsked } from "./asked.js";
-import { change, outcome, person, state } from "./audit.js";
+import { action, outcome, person, state } from "./audit.js";
 import { html, useMemo } from "./library.js";
 import { pool } from "./state.js";
 import { Table } from "./table.js";
 import { count, figure, moment } from "./words.js";
 
 /** A column that has a field in words, and as it is recorded under the pointer. */
-const text = (title, field, kind, words = String) => ({
+const text = (title, field, kind, words = (record) => record[field]) => ({
   title,
   kind,
-  value: (record) => words(record[field]),
-  cell: (record) => html`<bdi title=${record[field]}>${words(record[field])}</bdi>`,
+  value: words,
+  cell: (record) => html`<bdi title=${record[field]}>${words(record)}</bdi>`,
 });
 
-const WHAT = text("What", "what", "wraps what", change);
+const WHAT = text("What", "what", "wraps what", action);
 
 /** The parts of the state that a record has changed, as they were and are. */
 function Difference({ record }) {
-  const parts = [["Now", record.after], ["Before", record.before]].filter(([, said]) => state(said));
-  return parts.map(([when, said]) => html` <small class="soft">${when}: <bdi>${state(said)}</bdi>.</small>`);
+  const parts = [["Now", state(record, "after")], ["Before", state(record, "before")]].filter(([, said]) => said);
+  return parts.map(([when, said]) => html` <small class="soft">${when}: <bdi>${said}</bdi>.</small>`);
 }
 
 const COLUMNS = [

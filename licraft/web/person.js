@@ -6,17 +6,17 @@ import { Unread, useAsked } from "./asked.js";
 import { expectAskBy } from "./asks.js";
 import { age } from "./clock.js";
 import { contactOf, Linked } from "./contact.js";
-import { reasonOf } from "./denied.js";
+import { reasonOf, reasonSentence } from "./denied.js";
 import { useGuess } from "./guess.js";
 import { html, useState } from "./library.js";
 import { askToRevokeAll, byFeature } from "./revoke.js";
 import { granting, names } from "./state.js";
 import { seatsUpTo, useQueue } from "./waiting.js";
-import { count, listed, moment, ordinal, seatsOf, sentence, span } from "./words.js";
+import { count, listed, moment, ordinal, seatsOf, span } from "./words.js";
 
 /** So many features that somebody lacks are told of. */
 const TOLD = 3;
-/** The `say` of a rule that names a contact stands in place of the pool's. */
+/** A rule's `say` that names a contact replaces the pool's contact. Administrators write it, not licraft. */
 const NAMES_CONTACT = /\b(ask|call|contact|write)\b|\w@\w|https?:/i;
 
 /** `field` says whether `name` is a "user" or a "host"; `known` has the entries of all who were found. */
@@ -97,16 +97,17 @@ function Check({ feature, client: { user, host }, seats, before }) {
     path,
     (event) => event.feature === feature || event.kind === "administration",
   );
-  const { granted, reason, detail, place, say = "" } = asked.found ?? {};
+  const { granted, reason, detail, summary, place, say = "" } = asked.found ?? {};
   if (!asked.found || asked.fault) {
     return html`<${Unread} asked=${{ fault: asked.fault }} what="the state now" /> <${Help} feature=${feature} />`;
   }
   if (granted && granting.value)
     return html`<p class="now">A seat is free now: start the program.</p>`;
-  const why = reasonOf({ text: detail, feature }) || "no seats are granted";
+  const denial = detail ? { summary, text: detail } : { summary: "no seats are granted" };
+  const why = reasonOf(denial);
   const full = reason === "no_seats";
   return html`<p class="now">
-    ${why === before ? "That is still so." : `${before ? `Now: ${why}` : `No. ${sentence(why)}`}.`}
+    ${why === before ? "That is still so." : `${before ? `Now: ${why}` : `No. ${reasonSentence(denial)}`}.`}
     ${full && place > 0 && ` A program that waits would be ${ordinal(place)} in the queue.`}
     ${full && place > 0 && html` <${When} feature=${feature} place=${place - 1} more=${seats} />`}${" "}
     ${!NAMES_CONTACT.test(say) && html`<${Help} feature=${feature} user=${user} full=${full} />`}

@@ -55,16 +55,19 @@ def server(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("http", "code", "detail", "status", "step"),
+    ("http", "code", "cause", "status", "step"),
     [
-        (503, "no_quorum", "it hears no majority of the pool", 3, "more than half of the pool's"),
-        (404, "unknown_feature", "no license is installed", 1, "`licraft license install FILE`"),
-        (401, "not_authorized", "no token", 5, "client.token, and admin.token for administrators"),
+        (503, "no_quorum", None, 3, "more than half of the pool's"),
+        (503, "no_quorum", "slow_disk", 3, "check that the servers run"),
+        (404, "unknown_feature", "no_license", 1, "`licraft license install FILE`"),
+        (404, "unknown_feature", None, 1, "`licraft features`"),
+        (422, "invalid_license", "untrusted_vendor", 4, "ask the vendor for the code again"),
+        (401, "not_authorized", None, 5, "client.token, and admin.token for administrators"),
     ],
 )
-def test_a_refusal_has_its_remedy(server, http, code, detail, status, step):
+def test_a_refusal_has_its_remedy_whatever_its_wording(server, http, code, cause, status, step):
     server.always["/v1/authorizations"] = Reply(
-        http, {"status": http, "code": code, "detail": detail}
+        http, {"status": http, "code": code, "cause": cause, "detail": "any wording"}
     )
     assert step in said("checkout cad", status)
 

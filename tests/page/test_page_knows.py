@@ -34,6 +34,21 @@ def test_the_view_for_the_wall_begins_with_its_first_sentence(look):
     expect(headline(page)).to_be_in_viewport()
 
 
+def test_only_healthy_servers_count_as_servers_that_may_fail(look, pool):
+    view = pool.get("alpha", "/v1/pool").body
+    unhealthy = set()
+
+    def respond(route):
+        servers = [s | {"healthy": s["name"] not in unhealthy} for s in view["servers"]]
+        route.fulfill(json=view | {"servers": servers})
+
+    page = look(before=lambda page: page.route("**/v1/pool", respond))
+    expect(page.get_by_text("All 3 servers are up, and one may fail.")).to_be_visible()
+    unhealthy.add("gamma")
+    page.reload()
+    expect(page.get_by_text("All 3 servers are up, and none may fail.")).to_be_visible()
+
+
 def test_a_reader_too_many_is_told_so(look):
     def crowd(page):
         page.route("**/v1/events*", lambda route: route.fulfill(status=429, json={}))

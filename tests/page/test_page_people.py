@@ -1,5 +1,6 @@
 """The page answers people, and an administrator works in it."""
 
+import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
@@ -342,6 +343,48 @@ def test_the_log_says_each_change_in_words(look, pool):
     expect(log).not_to_contain_text(
         re.compile("(id|name|server|license|policy)=|sha256|[0-9a-f]{8}")
     )
+
+
+def test_the_audit_log_is_described_from_its_fields_whatever_its_text(look, pool):
+    assert pool.ask("alpha", "PUT", "/v1/pool", {"shown_as": "Acme, Inc"}).status == 200
+    audit = pool.get("alpha", "/v1/audit").body
+    last = audit["records"][-1]
+    reworded = last | dict.fromkeys(("who", "what", "before", "after", "outcome"), "reworded")
+    earlier_release = {name: value for name, value in last.items() if name != "change"}
+    audit["records"] = [earlier_release | {"number": 0}, reworded]
+    page = look("#/log", before=lambda p: p.route("**/v1/audit", lambda r: r.fulfill(json=audit)))
+    new, old = (page.get_by_role("row").nth(at) for at in (1, 2))
+    expect(new).to_contain_text(re.compile("admin token.*Set the pool's name.*as Acme, Inc.*done"))
+    expect(new).not_to_contain_text("reworded")
+    expect(old).to_contain_text(re.compile("Set pool shown_as=Acme, Inc.*as Acme, Inc.*done"))
+
+
+def test_events_and_denials_are_described_from_their_fields_whatever_their_text(look, pool):
+    (denial, *_) = wait_for(
+        lambda: pool.get("alpha", "/v1/denials?feature=cad&user=eve")["events"], 30.0, "a denial"
+    )
+    earlier_release = {name: value for name, value in denial.items() if name != "summary"}
+    earlier_release |= {"id": "alpha.1.9", "client": {"user": "olga"}, "text": "cad: too few"}
+    denials = {"events": [denial | {"text": "reworded"}, earlier_release]}
+    drain = {"action": "drain", "params": {"server": "beta", "on": "True"}}
+    stream = ""
+    for at, change in enumerate([{"action": "remove_authorization"}, drain]):
+        event = {"id": f"alpha.1.{at}", "time": denial["time"], "server": "alpha"}
+        event |= {"kind": "administration", "text": "reworded"}
+        event["change"] = change | {"user": "erika", "effect": "done"}
+        stream += f"data: {json.dumps(event)}\n\n"
+
+    def reword(page):
+        page.route("**/v1/denials*", lambda route: route.fulfill(json=denials))
+        page.route(
+            "**/v1/events*", lambda r: r.fulfill(body=stream, content_type="text/event-stream")
+        )
+
+    page = look("#/feature/cad", before=reword)
+    expect(page.locator(".denied")).to_contain_text(denial["summary"])
+    expect(page.locator(".denied")).to_contain_text("Reason: cad: too few.")
+    expect(page.locator(".events")).to_contain_text("erika drained beta")
+    expect(page.locator("main")).not_to_contain_text(re.compile("reworded|took back"))
 
 
 def test_an_administrator_gets_a_token_and_the_log_has_the_name(look, pool):

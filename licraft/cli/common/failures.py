@@ -57,10 +57,9 @@ MAJORITY = "more than half of the pool's servers have to run and reach each othe
 
 _WHAT_TO_DO: tuple[tuple[type[BaseException], str, str], ...] = (
     (NoSeatsAvailable, "", "`licraft holders` shows who holds them, --wait TIME waits for seats"),
-    (UnknownFeature, "no license is installed", INSTALL),
+    (UnknownFeature, "no_license", INSTALL),
     (UnknownFeature, "", "`licraft features` lists the features of the pool"),
-    (PoolUnavailable, "hears no majority", MAJORITY),
-    (PoolUnavailable, "has not joined its pool", MAJORITY),
+    (PoolUnavailable, "no_quorum", MAJORITY),
     (
         PoolUnavailable,
         "",
@@ -68,7 +67,7 @@ _WHAT_TO_DO: tuple[tuple[type[BaseException], str, str], ...] = (
     ),
     (
         LicenseError,
-        "is not signed by a vendor",
+        "untrusted_vendor",
         "ask the vendor for the code again and for its vendor.pub, which servers need in"
         " `vendor_keys`",
     ),
@@ -79,7 +78,7 @@ _WHAT_TO_DO: tuple[tuple[type[BaseException], str, str], ...] = (
         " --token-file, or put its content into LICRAFT_TOKEN",
     ),
 )
-"""The next step by the kind of an error and words of its message; the first that fits counts."""
+"""The next step by an error's type and its cause or code (empty: any). The first match applies."""
 
 _NO_ARGUMENTS: Any = getattr(click.exceptions, "NoArgsIsHelpError", ())
 """From version 8.2, click raises this to show the help of a group without a command."""
@@ -119,8 +118,9 @@ def explain(error: BaseException) -> None:
         for line in str(error).splitlines():
             say(line)
     else:
+        cause = getattr(error, "cause", "") or getattr(error, "code", "")
         steps = (
-            s for kind, words, s in _WHAT_TO_DO if isinstance(error, kind) and words in str(error)
+            s for kind, key, s in _WHAT_TO_DO if isinstance(error, kind) and key in ("", cause)
         )
         step = next(steps, "")
         say(f"{error}; {step}" if step else str(error))

@@ -38,7 +38,7 @@ def faults_name(path: str) -> Iterator[None]:
     try:
         yield
     except LicenseError as fault:
-        raise LicenseError(f"{shown(path)}: {fault}", fault.code) from None
+        raise LicenseError(f"{shown(path)}: {fault}", fault.code, fault.cause) from None
 
 
 def shown(path: str) -> str:

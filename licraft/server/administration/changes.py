@@ -208,7 +208,8 @@ class Changes:
 
     def _refused(self, fault: LicenseError) -> Problem:
         status = 409 if fault.code == Code.STALE_SEQUENCE else 422
-        return Problem(status, fault.code, str(fault), sequence=self._here.state.license.sequence)
+        sequence = self._here.state.license.sequence
+        return Problem(status, fault.code, str(fault), sequence=sequence, cause=fault.cause or None)
 
     # -- servers ---------------------------------------------------------------------------
 

@@ -17,6 +17,7 @@ from licraft.server.administration.views import Views
 from licraft.server.clients.access_rules import AccessRules
 from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.problems import feature_problem
 from licraft.server.clients.remedies import remedy
 from licraft.server.clients.rights import Rights
 from licraft.server.log.here import Here
@@ -122,8 +123,11 @@ class Checks:
                 in_service=seats.deployed,
             )
         denied = self._answers.denied(Code.NO_SEATS, seats, count, in_use, waiting)
-        if (left := seats.deployed - in_use) >= count:
-            denied.detail = self._kept(seats, left, waiting) or denied.detail
+        left = seats.deployed - in_use
+        if left >= count and (kept := self._kept(seats, left, waiting)):
+            denied = feature_problem(
+                409, Code.NO_SEATS, feature, kept, in_use=denied.in_use, deployed=denied.deployed
+            )
         check = _refused(request, denied)
         check.unused, check.waiting = unused, waiting
         check.in_use, check.in_service = in_use, seats.deployed
@@ -224,7 +228,7 @@ class Checks:
 
     def _kept(self, seats: FeatureSeats, left: int, waiting: int) -> str:
         """Why nobody gets the `left` seats that are not in use; empty if borrowing is limited."""
-        are = f"{seats.feature}: {left} of {seats.deployed} seats are not in use, but"
+        are = f"{left} of {seats.deployed} seats are not in use, but"
         if seats.over:
             return f"{are} the license has only {seats.goal}: those that come back are retired"
         if away := self._away(seats.feature):
@@ -279,6 +283,8 @@ def _refused(request: CheckoutRequest, problem: Problem) -> Check:
         in_service=problem.deployed or 0,
         say=problem.say or "",
         opens=problem.opens or "",
+        summary=problem.summary or "",
+        cause=problem.cause or "",
     )
 
 

@@ -238,4 +238,4 @@ def days_of(parameters: Mapping[str, str], now_s: float) -> Days | Problem:
 
 
 def _invalid(field: str, detail: str) -> Problem:
-    return Problem(400, Code.INVALID_REQUEST, f"{field}: {detail}", field=field)
+    return Problem(400, Code.INVALID_REQUEST, f"{detail} (parameter `{field}`)", field=field)

@@ -19,6 +19,7 @@ from licraft.core.priority import priority_list
 from licraft.core.state import ServerState
 from licraft.core.table import FeatureSeats, PendingBorrow
 from licraft.licensing.codes import code_view
+from licraft.monitoring.audit_changes import decode_change
 from licraft.monitoring.client_names import shown
 from licraft.monitoring.rules import RuleList
 from licraft.server.administration.kept_seats import KeptSeats
@@ -365,7 +366,12 @@ class Views:
         """The changes by administrators after the record of this number; the last ones are kept."""
         audit = self._here.state.audit
         records = [
-            AuditLine(**asdict(record), sha256=record.sha256) for record in audit.after(after)
+            AuditLine(
+                **asdict(r),
+                sha256=r.sha256,
+                change=decode_change(r.who, r.what, r.outcome, r.before, r.after),
+            )
+            for r in audit.after(after)
         ]
         return AuditView(audit.count, audit.sha256, records)
 

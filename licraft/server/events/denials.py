@@ -178,6 +178,7 @@ class Denials:
             help=self._help(request, problem),
             seconds=refusal.waited_s + refusal.last_s - refusal.first_s,
             times=times,
+            summary=(problem.summary or "") if times == 1 else "",
         )
 
     def _listen(self, told: Told) -> None:

@@ -42,6 +42,8 @@ class Nameless:
             event,
             text=text,
             help="",
+            summary="",
+            change=None,
             client=ClientInfo(id=client.id) if client is not None and client.id else None,
             asker=asker if asker in self._denied else "",
         )

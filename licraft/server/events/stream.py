@@ -21,6 +21,7 @@ from licraft.core.record import Checkout
 from licraft.core.rules.membership import MAX_SERVERS
 from licraft.monitoring.client_names import shown
 from licraft.monitoring.events import EventKind, PoolEvent, SeatChange
+from licraft.pool_bodies import AuditChange
 from licraft.wire import ClientInfo
 
 KEPT = 20_000
@@ -123,11 +124,14 @@ class Events:
         times: int = 1,
         licensed: dict[str, SeatChange] | None = None,
         asker: str = "",
+        summary: str = "",
+        change: AuditChange | None = None,
     ) -> PoolEvent:
         """Add an event of this server at once."""
         now = self._clock.wall()
         about = feature, count, checkout, client, reason, help, other
-        return self._make(kind, now, text, *about, _seconds(seconds), place, times, licensed, asker)
+        more = place, times, licensed, asker, summary, change
+        return self._make(kind, now, text, *about, _seconds(seconds), *more)
 
     def tick(self) -> None:
         """Make events of the untold grants and other changes of checkouts."""

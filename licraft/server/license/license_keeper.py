@@ -245,7 +245,9 @@ class LicenseKeeper:
             case CodeStatus.BAD_SIGNATURE:
                 raise LicenseError(
                     f"{what} is not signed by a vendor that {self._server} trusts. Was it changed, "
-                    "or is its vendor's key missing in `vendor_keys`? Add it, and reload the server"
+                    "or is its vendor's key missing in `vendor_keys`? Add it, and reload the "
+                    "server",
+                    cause="untrusted_vendor",
                 )
             case CodeStatus.OTHER_POOL if code.pool in (None, state.pool):
                 raise LicenseError(

@@ -18,8 +18,8 @@ def holder(user: str, count: int = 1) -> AuthorizationView:
 def full(count: int = 1, **more) -> Check:
     """All six seats are in use, unless `more` says otherwise."""
     facts = {"in_use": 6, "in_service": 6, "unused": 0, "waiting": 0, "reason": "no_seats"} | more
-    detail = f"cad: none left, {facts['in_use']} of {facts['in_service']} seats are in use"
-    return Check("cad", count, False, detail=detail, **facts)
+    summary = f"none left, {facts['in_use']} of {facts['in_service']} seats are in use"
+    return Check("cad", count, False, detail="any wording", summary=summary, **facts)
 
 
 @pytest.mark.parametrize(
@@ -37,6 +37,8 @@ def full(count: int = 1, **more) -> Check:
             Check("cad", 1, False, 0, 0, "not_licensed", "cad is licensed up to version 2, not 3"),
             "No: cad is licensed up to version 2, not 3.",
         ),
+        # An earlier release sends no summary.
+        (Check("cad", 1, False, 0, 0, "no_seats", "cad: none left"), "No: cad: none left."),
     ],
 )
 def test_the_answer_is_one_sentence(check, said):

@@ -90,6 +90,24 @@ def test_an_unknown_outcome_is_not_asked_for_elsewhere():
     assert isinstance(found, PoolUnavailable)
 
 
+@pytest.mark.parametrize("detail", ["too big", "the count is too big"])
+@pytest.mark.parametrize(("status", "prefix"), [(400, "count: "), (409, "")])
+def test_the_status_decides_whether_the_field_is_named_not_the_wording(status, prefix, detail):
+    found = understand(
+        answer(status, code="invalid_request", detail=detail, field="count"), Installed
+    )
+    assert (str(found), found.field) == (prefix + detail, "count")
+
+
+def test_a_lost_quorum_is_the_cause_whichever_server_reports_it():
+    def refusal(code, **more):
+        return understand(answer(503, code=code, detail="any wording", **more), Installed)
+
+    slow = refusal("no_quorum", cause="slow_disk")
+    assert unavailable([slow]).cause == "slow_disk"
+    assert unavailable([refusal("draining"), slow, refusal("no_quorum")]).cause == "no_quorum"
+
+
 def test_the_field_is_named():
     found = understand(
         answer(400, code="invalid_request", detail="too big", field="count"), Installed

@@ -1,0 +1,53 @@
+"""Responses and events carry fields, so that no reader has to parse a message."""
+
+import asyncio
+
+import msgspec
+
+from licraft.api.guests import _nameless_check, _nameless_event
+from licraft.api.watchers import _without_audit
+from licraft.licensing.codes import make_code
+from licraft.licensing.keys import generate
+from licraft.monitoring.events import EventKind
+from licraft.server.events.nameless import Nameless
+from licraft.server.log.requester import REQUESTER, Requester
+from licraft.testing import InProcessPool
+from licraft.wire import AllocationsRequest, CheckoutRequest, ClientInfo, CodeRequest, PolicyRequest
+
+
+async def test_an_empty_pool_and_an_untrusted_vendor_have_a_cause():
+    async with InProcessPool(1) as pool:
+        server = pool.server("alpha")
+        assert (await pool.checkout("alpha", CheckoutRequest("cad")))[1].cause == "no_license"
+        assert (await server.check("cad", 1, "", "ann", "ws1")).cause == "no_license"
+        await pool.install({"cad": 2})
+        assert (await pool.checkout("alpha", CheckoutRequest("cam")))[1].cause is None
+        code = make_code(generate(), feature="cam", count=1)
+        assert (await server.add_code(CodeRequest(code))).cause == "untrusted_vendor"
+
+
+async def test_summaries_and_changes_reach_events_but_not_readers_without_names():
+    async with InProcessPool(1) as pool:
+        await pool.install({"cad": 2})
+        server = pool.server("alpha")
+        before = REQUESTER.set(Requester("admin 3f2a91bc (erika)", "10.0.0.7"))
+        await server.install_policy(PolicyRequest("number: 1\nrules:\n- deny: cad\n  for: dora\n"))
+        await server.add_allocations("cad", AllocationsRequest(-1))
+        REQUESTER.reset(before)
+        request = CheckoutRequest("cad", client=ClientInfo(user="dora"))
+        _, problem = await pool.checkout("alpha", request)
+        check = await server.check("cad", 1, "", "dora", "")
+        await asyncio.sleep(5)
+
+        events = {told.event.kind: told.event for told in server.events.after(0)}
+        denial, retired = events[EventKind.DENIED], events[EventKind.DISTRIBUTION]
+        assert "dora" in problem.summary
+        assert problem.summary == check.summary == denial.summary
+        assert (retired.change.action, retired.change.user) == ("add_allocations", "erika")
+        assert events[EventKind.ADMINISTRATION].change.action == "install_policy"
+
+        hidden = [_nameless_check(check), _nameless_event(denial), _without_audit(retired)]
+        hidden += map(Nameless().without_names, (denial, retired))
+        text = msgspec.json.encode(hidden).decode()
+        assert "dora" not in text
+        assert "erika" not in text

@@ -1,0 +1,72 @@
+"""Stored audit records decode into fields. A change to the record format fails here."""
+
+import pytest
+from support.pools import ALPHA, BETA, CAD, GAMMA, licensed
+
+from licraft.core import commands as c
+from licraft.core import site_commands as s
+from licraft.monitoring.audit_changes import decode_change
+from licraft.pool_bodies import AuditValue
+
+
+def recorded(command, who="admin 3f2a91bc (ann@ws12)"):
+    pool = licensed(30)
+    pool.now(c.Audited(who, "10.0.0.7", command))
+    r = pool.state.audit.recent[-1]
+    return decode_change(r.who, r.what, r.outcome, r.before, r.after)
+
+
+@pytest.mark.parametrize(
+    ("command", "action", "params"),
+    [
+        (c.Drain(GAMMA, on=False), "drain", {"server": GAMMA, "on": "False"}),
+        (c.PreferLeader(BETA), "prefer_leader", {"server": BETA}),
+        (c.RemoveServer(BETA), "remove_server", {"server": BETA}),
+        (c.AddServer(c.Member("delta", "d:7701", "http://d")), "add_server", {"server": "delta"}),
+        (c.AddAllocations(CAD, -2, ""), "add_allocations", {"feature": CAD, "count": "-2"}),
+        (
+            c.SetDistribution(CAD, ((ALPHA, 10), (BETA, 20))),
+            "set_distribution",
+            {"feature": CAD, "distribution": "alpha:10^beta:20"},
+        ),
+        (c.SetDistribution(CAD, ()), "set_distribution", {"feature": CAD}),
+        (
+            c.RemoveAuthorization("x", "2 of cad, Lee, Ann@ws1"),
+            "remove_authorization",
+            {"count": "2", "feature": CAD, "holder": "Lee, Ann@ws1"},
+        ),
+        (c.RemoveAuthorization("x" * 500, "2 of cad, ann"), "remove_authorization", {}),
+        (s.SignalServer(BETA, "stop"), "signal_server", {"server": BETA, "signal": "stop"}),
+        (s.RemoveAdministrator("uwe k"), "remove_administrator", {"name": "uwe k"}),
+        (s.SetPool(ttl_s=90.0, shown_as="Acme"), "set_pool", {"settings": "ttl_s,shown_as"}),
+    ],
+)
+def test_a_command_has_its_action_and_parameters(command, action, params):
+    change = recorded(command)
+    assert (change.action, change.params) == (action, params)
+
+
+@pytest.mark.parametrize(
+    ("who", "user", "role"),
+    [
+        ("admin 3f2a91bc (ann@ws12)", "ann@ws12", "admin"),
+        ("client 3f2a91bc", "", "client"),
+        ("erika (administers 3f2a91bc)", "erika", ""),
+        ("license file /etc/acme.lic", "license file /etc/acme.lic", ""),
+    ],
+)
+def test_the_requester_is_named_without_the_fingerprint(who, user, role):
+    change = recorded(c.PreferLeader(BETA), who)
+    assert (change.user, change.role) == (user, role)
+
+
+def test_a_setting_keeps_its_commas():
+    change = recorded(s.SetPool(ttl_s=90.0, shown_as="Acme, Inc"))
+    assert change.after == [AuditValue("ttl", "90"), AuditValue("shown_as", "Acme, Inc")]
+    assert change.before[1] == AuditValue("shown_as", "")
+
+
+def test_licensed_seats_name_their_feature_and_a_refusal_its_code():
+    change = decode_change("", "", "refused stale_sequence", after="codes 2, entitled cad pro 5")
+    assert change.after == [AuditValue("codes", "2"), AuditValue("entitled", "5", "cad pro")]
+    assert (change.effect, change.code) == ("refused", "stale_sequence")
