@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from configparser import ConfigParser
 from datetime import UTC, datetime
+from importlib import import_module
 from pathlib import Path
 from zipfile import ZipFile
 
@@ -157,9 +158,9 @@ def image(podman: Podman, folder: Path, suite: str, packages: Sequence[str]) -> 
 
 @contextlib.contextmanager
 def bare_machine(
-    podman: Podman, folder: Path, packages: Sequence[str], file: Path
+    podman: Podman, folder: Path, packages: Sequence[str], *files: Path
 ) -> Iterator[Podman]:
-    """Run commands on Debian 12 with systemd, no network, and one of our files in /srv."""
+    """Run commands on Debian 12 with systemd, no network, and these files in /srv."""
     base = image(podman, folder, "bookworm", ["systemd-sysv", "dbus", *packages])
     # What systemd needs to shut a service in; the rest of this machine stays closed to it.
     may = ("--network=none", "--cap-add=SYS_ADMIN", "--cap-add=SYS_PTRACE")
@@ -171,13 +172,25 @@ def bare_machine(
         return podman("exec", host, *words, **more)
 
     try:
-        podman("cp", file, f"{host}:/srv")
+        for file in files:
+            podman("cp", file, f"{host}:/srv")
         state = ("systemctl", "is-system-running")
         wait_for(lambda: "running" in inside(*state, fails=None), 60, "the host has started")
         yield inside
     finally:
         print(inside("journalctl", "--no-pager", "--unit=licraft*"))
         podman("rm", "--force", host)
+
+
+def notification_check() -> list[Path]:
+    """The script that tests a unit's notification channels, and the packages that it imports."""
+    packages = [Path(import_module(name).__path__[0]) for name in ("aiosmtpd", "attr", "public")]
+    return [ROOT / "tests/support/sandboxed_notifications.py", *packages]
+
+
+def assert_the_unit_notifies(inside: Podman, unit: str, config: str) -> None:
+    output = inside("python3", "/srv/sandboxed_notifications.py", unit, config)
+    assert "server alpha ran the test" in output
 
 
 @pytest.fixture(scope="module")
@@ -202,7 +215,11 @@ OFFLINE = """
 ip link set lo up
 "$1" -m venv "$2"
 "$2/bin/pip" install --no-index --find-links "$3" licraft
-"$2/bin/licraft" demo &
+# The servers respond before the demo has installed its license, so wait for its first line.
+mkfifo "$2/output"
+"$2/bin/licraft" demo > "$2/output" &
+exec < "$2/output"
+read -r line
 "$2/bin/licraft" exec cad --wait 30 -- echo it works
 """
 
@@ -217,7 +234,7 @@ def test_a_machine_without_a_network_installs_and_runs_a_pool(wheels, tmp_path):
 UNITS = """
 cd /srv
 python3 -m venv /opt/licraft
-/opt/licraft/bin/pip install --no-index --find-links wheels licraft
+/opt/licraft/bin/pip install --no-index --find-links wheels 'licraft[notify]'
 export PATH=/opt/licraft/bin:$PATH
 licraft init pool --systemd > steps
 sed -n 's/^     //p' steps > pasted
@@ -228,11 +245,12 @@ sed -n 's/^     //p' steps > pasted
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="needs Python 3.11, as Debian 12 has")
 @soak("podman", "runc", "debootstrap")
 def test_what_init_prints_for_systemd_starts_a_pool(podman, wheels, tmp_path):
-    with bare_machine(podman, tmp_path, ["python3-venv"], wheels) as inside:
+    with bare_machine(podman, tmp_path, ["python3-venv"], wheels, *notification_check()) as inside:
         assert inside("bash", "-euc", UNITS).endswith("it works\n")
         units = [f"licraft-{name}" for name in ("alpha", "beta", "gamma")]
         assert inside("systemctl", "is-active", *units).split() == ["active"] * 3
         assert [name for name in inside("ls", "/var/lib").split() if "licraft" in name] == units
+        assert_the_unit_notifies(inside, "licraft-alpha", "/etc/licraft/alpha.yaml")
 
 
 @soak("podman", "runc", "debootstrap", "podman-compose")
@@ -291,10 +309,11 @@ def test_the_debian_package_runs_a_server_and_leaves_its_data(podman, tmp_path):
     source = shutil.copytree(ROOT, tmp_path / "build/licraft", symlinks=True, ignore=MADE)
     run("dpkg-buildpackage", "--no-sign", "--build=binary", cwd=source)
     (package,) = source.parent.glob("*.deb")
-    with bare_machine(podman, tmp_path, ["python3"], package) as inside:
+    with bare_machine(podman, tmp_path, ["python3"], package, *notification_check()) as inside:
         inside("dpkg", "--install", f"/srv/{package.name}")
         assert inside("systemctl", "is-active", "licraft", fails=True).strip() == "inactive"
         assert inside("sh", "-euc", INSTALL).endswith("it works\n")
+        assert_the_unit_notifies(inside, "licraft", "/etc/licraft/server.yaml")
         inside("dpkg", "--remove", "licraft")
         assert inside("systemctl", "is-active", "licraft", fails=True).strip() == "inactive"
         inside("dpkg", "--install", f"/srv/{package.name}")
