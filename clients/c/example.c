@@ -18,8 +18,10 @@ int main(void) {
 
     for (int i = 0; i < 3 && licraft_held(seat, -1, NULL); i++) {
         puts(parts[i]); /* your program works here */
-        while (licraft_next(client, 1000, &report) != LICRAFT_NOTHING)
+        while (licraft_next(client, 1000, &report) != LICRAFT_NOTHING) {
             if (report.event == LICRAFT_WARNING) fprintf(stderr, "save now: %s\n", report.text);
+            if (report.event == LICRAFT_CA_EXPIRING) fprintf(stderr, "%s\n", report.text);
+        }
     }
     if (!licraft_held(seat, -1, &report)) fprintf(stderr, "no license: %s\n", report.text);
     licraft_close(client); /* gives the seat back */

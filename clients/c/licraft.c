@@ -1118,7 +1118,10 @@ struct client {
     double back_at;            /* when the heartbeats are looked after again, if the program runs */
     double away_until, away_s; /* the last time that it did not */
     unsigned long long chance;
-    licraft_error fault; /* of its settings: each request is refused */
+    licraft_error fault;      /* of its settings: each request is refused */
+    double ca_check_due_s;    /* on the wall clock */
+    licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
+    int ca_warning_pending;   /* the program has not fetched it as an event yet */
     /* These do not change once it has started. */
     char *given[SETTINGS];
     licraft_error unreachable; /* why it has offline seats alone */
@@ -1170,6 +1173,162 @@ static int was_away(const struct seat *seat) {
     const struct client *client = seat->client;
     return clock_s() > client->back_at + most(1, seat->heartbeat) ||
            (client->away_until > seat->sent_at && client->away_s > seat->heartbeat);
+}
+
+
+/* ---- Dates, in UTC and the Gregorian calendar ---- */
+
+static long days_since_1970(int year, int month, int day) {
+    year -= month < 3;
+    return 365L * year + year / 4 - year / 100 + year / 400 +
+           (153 * (month + (month < 3 ? 9 : -3)) + 2) / 5 + day - 719469;
+}
+
+/* Days since 1970 of a date `2027-12-31`; -1 if it is none. */
+static long day_of(const char *date) {
+    int year, month, day;
+    if (sscanf(date, "%4d-%2d-%2d", &year, &month, &day) != 3) return -1;
+    return days_since_1970(year, month, day);
+}
+
+/* Write seconds since 1970 as `2026-12-30T12:00:00Z`, into 32 bytes. */
+static const char *iso(double seconds, char *into) {
+    long long all = (long long)within(0, seconds, 2.5e11);
+    int year = 1970, month = 1, rest = (int)(all % 86400);
+    long day = (long)(all / 86400), begins = 0;
+    for (;;) {
+        snprintf(into, 32, "%04d-%02d-01", year + month / 12, month % 12 + 1);
+        if (day_of(into) > day) break;
+        begins = day_of(into), year += month / 12, month = month % 12 + 1;
+    }
+    snprintf(into, 32, "%04d-%02d-%02dT%02d:%02d:%02dZ", year % 10000, month % 100,
+             (int)((day - begins + 1) % 100), rest / 3600, rest / 60 % 60, rest % 60);
+    return into;
+}
+
+
+/* ---- X.509 certificates (RFC 5280): only what the CA expiry warning needs ----
+
+   Nothing here decides whom to trust, so a certificate that cannot be parsed is skipped. */
+
+/* DER bytes that have not been read yet. `at` is NULL for an element that is missing. */
+struct der {
+    const unsigned char *at;
+    size_t size;
+};
+
+enum {
+    DER_BOOLEAN = 0x01,
+    DER_INTEGER = 0x02,
+    DER_OCTETS = 0x04,
+    DER_OID = 0x06,
+    DER_UTC_TIME = 0x17,
+    DER_GENERALIZED_TIME = 0x18,
+    DER_SEQUENCE = 0x30,
+    DER_ISSUER_ID = 0x81,
+    DER_SUBJECT_ID = 0x82,
+    DER_VERSION = 0xa0,
+    DER_EXTENSIONS = 0xa3
+};
+
+struct certificate {
+    struct der issuer, subject; /* they point into the parsed bytes */
+    double expires_s;
+    int is_ca;
+};
+
+/* Consume the next element if it is complete and has this tag, and return its content. */
+static struct der der_take(struct der *from, int tag) {
+    struct der content = {NULL, 0};
+    if (from->size < 2 || from->at[0] != tag) return content;
+    size_t size = from->at[1], header = 2;
+    if (size & 0x80) {
+        header += size & 0x7f;
+        if (header == 2 || header > 6 || header > from->size) return content;
+        size = 0;
+        for (size_t i = 2; i < header; i++) size = size << 8 | from->at[i];
+    }
+    if (size > from->size - header) return content;
+    content.at = from->at + header, content.size = size;
+    from->at += header + size, from->size -= header + size;
+    return content;
+}
+
+static int der_equals(struct der one, struct der other) {
+    return one.at && other.at && one.size == other.size && !memcmp(one.at, other.at, one.size);
+}
+
+/* Consume a time, `YYMMDDhhmmssZ` or `YYYYMMDDhhmmssZ`. Returns seconds since 1970, or 0. */
+static double der_take_time(struct der *from) {
+    struct der time = der_take(from, DER_UTC_TIME);
+    int is_short = time.at != NULL, year, month, day, hour, minute, second;
+    char digits[16] = "";
+    if (!is_short) time = der_take(from, DER_GENERALIZED_TIME);
+    if (time.size != (is_short ? 13u : 15u)) return 0;
+    if (is_short) strcpy(digits, *time.at < '5' ? "20" : "19");
+    memcpy(digits + strlen(digits), time.at, time.size);
+    if (strspn(digits, "0123456789") != 14 || digits[14] != 'Z' ||
+        sscanf(digits, "%4d%2d%2d%2d%2d%2d", &year, &month, &day, &hour, &minute, &second) != 6 ||
+        month < 1 || month > 12 || day < 1 || day > 31 || hour > 23 || minute > 59 || second > 60)
+        return 0;
+    return 86400.0 * (double)days_since_1970(year, month, day) + 3600 * hour + 60 * minute + second;
+}
+
+/* Whether the extension basicConstraints marks a certificate as a CA. */
+static int has_ca_flag(struct der extensions) {
+    static const unsigned char oid[] = {0x55, 0x1d, 0x13};
+    const struct der basic_constraints = {oid, sizeof oid};
+    struct der list = der_take(&extensions, DER_SEQUENCE), extension;
+    while ((extension = der_take(&list, DER_SEQUENCE)).at) {
+        if (!der_equals(der_take(&extension, DER_OID), basic_constraints)) continue;
+        der_take(&extension, DER_BOOLEAN); /* critical */
+        struct der value = der_take(&extension, DER_OCTETS);
+        struct der constraints = der_take(&value, DER_SEQUENCE);
+        struct der flag = der_take(&constraints, DER_BOOLEAN);
+        return flag.size == 1 && *flag.at;
+    }
+    return 0;
+}
+
+/* Returns 0, and leaves `into` as it is, if the bytes are not a certificate. */
+static int parse_certificate(const struct text *bytes, struct certificate *into) {
+    struct der all = {(const unsigned char *)bytes->data, bytes->data ? bytes->size : 0};
+    struct der whole = der_take(&all, DER_SEQUENCE), fields = der_take(&whole, DER_SEQUENCE);
+    struct certificate found;
+    int is_version_1 = !der_take(&fields, DER_VERSION).at;
+    der_take(&fields, DER_INTEGER);  /* serialNumber */
+    der_take(&fields, DER_SEQUENCE); /* signature */
+    found.issuer = der_take(&fields, DER_SEQUENCE);
+    struct der validity = der_take(&fields, DER_SEQUENCE);
+    der_take_time(&validity); /* notBefore */
+    found.expires_s = der_take_time(&validity);
+    found.subject = der_take(&fields, DER_SEQUENCE);
+    if (!der_take(&fields, DER_SEQUENCE).at || found.expires_s <= 0) return 0; /* the public key */
+    der_take(&fields, DER_ISSUER_ID);
+    der_take(&fields, DER_SUBJECT_ID);
+    found.is_ca = is_version_1 ? der_equals(found.issuer, found.subject)
+                               : has_ca_flag(der_take(&fields, DER_EXTENSIONS));
+    *into = found;
+    return 1;
+}
+
+/* Replace `into` with the DER bytes of the next certificate in a PEM text, which are empty if it
+   is damaged. Returns the rest of the text, or NULL if it has no further certificate. */
+static const char *next_certificate(const char *pem, struct text *into) {
+    static const char begin[] = "-----BEGIN ", label[] = "CERTIFICATE-----";
+    while (pem && (pem = strstr(pem, begin))) {
+        pem += sizeof begin - 1;
+        if (!strncmp(pem, "TRUSTED ", 8)) pem += 8; /* as `openssl x509 -trustout` writes it */
+        if (strncmp(pem, label, sizeof label - 1)) continue;
+        pem += sizeof label - 1;
+        size_t length = strcspn(pem, "-");
+        free(into->data);
+        into->data = malloc(into->room = length + 1);
+        long size = into->data ? base64(pem, length, (unsigned char *)into->data, length) : 0;
+        into->size = size > 0 ? (size_t)size : 0;
+        return pem + length;
+    }
+    return NULL;
 }
 
 
@@ -1314,6 +1473,8 @@ struct request {
     int done;
     long status; /* 0 unless the whole answer has come */
     struct text answer;
+    int wants_certificate;
+    struct text certificate; /* the server's, as DER, if it is wanted and the TLS library has it */
     char fault[FAULT_SIZE];
 };
 
@@ -1385,6 +1546,20 @@ static int wires_trust(struct client *client) {
     HCERTSTORE store = read_file(client->given[CA_FILE], &text) ? store_of(text.data) : NULL;
     client->authorities = text.data;
     return store && CertCloseStore(store, 0);
+}
+
+/* Add the PEM text of the trusted CAs, as it was when the client started. */
+static void wires_read_cas(const struct client *client, struct text *pem) {
+    add(pem, client->authorities);
+}
+
+static void copy_certificate(HINTERNET handle, struct text *into) {
+    const CERT_CONTEXT *shown = NULL;
+    DWORD size = sizeof shown;
+    if (!WinHttpQueryOption(handle, WINHTTP_OPTION_SERVER_CERT_CONTEXT, (void *)&shown, &size))
+        return;
+    add_bytes(into, (const char *)shown->pbCertEncoded, shown->cbCertEncoded);
+    CertFreeCertificateContext(shown);
 }
 
 /* Whether one of the authorities vouches for the server of a request. WinHTTP checks its name. */
@@ -1564,6 +1739,8 @@ static void go_on(struct call *call, HINTERNET handle, DWORD step, DWORD result)
     DWORD status = 0, size = sizeof status;
     int read = step == WINHTTP_CALLBACK_STATUS_READ_COMPLETE;
     if (read) add_bytes(&request->answer, call->chunk, result);
+    if (step == WINHTTP_CALLBACK_STATUS_HEADERS_AVAILABLE && request->wants_certificate)
+        copy_certificate(handle, &request->certificate);
     if (step == WINHTTP_CALLBACK_STATUS_REQUEST_ERROR) {
         fail_call(call, result);
     } else if (request->answer.failed || request->answer.size > MAX_ANSWER) {
@@ -1642,7 +1819,16 @@ static const char *fault_of(const struct request *request) {
 
 typedef void CURL, CURLM;
 typedef int CURLcode, CURLoption, CURLMoption, CURLINFO, curl_socket_t, curlsocktype;
-struct curl_slist;
+
+struct curl_slist {
+    char *data;
+    struct curl_slist *next;
+};
+
+struct curl_certinfo {
+    int num_of_certs;
+    struct curl_slist **certinfo;
+};
 
 typedef struct {
     int msg;
@@ -1668,9 +1854,12 @@ enum {
     CURL_HTTP_VERSION_1_1 = 2,
     CURL_SOCKOPT_OK = 0,
     CURL_SOCKOPT_ERROR = 1,
+    CURLOPT_FRESH_CONNECT = 74,
     CURLOPT_HTTP_VERSION = 84,
     CURLOPT_DNS_CACHE_TIMEOUT = 92,
     CURLOPT_NOSIGNAL = 99,
+    CURLOPT_SSL_SESSIONID_CACHE = 150,
+    CURLOPT_CERTINFO = 172,
     CURLOPT_SSL_OPTIONS = 216,
     CURLOPT_WRITEDATA = 10001,
     CURLOPT_URL = 10002,
@@ -1686,7 +1875,8 @@ enum {
     CURLINFO_PRIVATE = 0x100015,
     CURLINFO_RESPONSE_CODE = 0x200002,
     CURLINFO_NAMELOOKUP_TIME = 0x300004,
-    CURLINFO_PRETRANSFER_TIME = 0x300006
+    CURLINFO_PRETRANSFER_TIME = 0x300006,
+    CURLINFO_CERTINFO = 0x400022
 };
 
 #define CURL_FUNCTIONS(EACH)                                                                       \
@@ -1758,6 +1948,16 @@ static int wires_begin(licraft_error *error) {
 static int wires_trust(struct client *client) {
     FILE *file = fopen(client->given[CA_FILE], "r");
     return file && !fclose(file);
+}
+
+/* Add the PEM text of the trusted CAs. libcurl rereads the file, so a new one takes effect. */
+static void wires_read_cas(const struct client *client, struct text *pem) {
+    add(pem, "");
+#ifndef _WIN32
+    struct stat file; /* reading a pipe would leave nothing for libcurl */
+    if (stat(client->given[CA_FILE], &file) || !S_ISREG(file.st_mode)) return;
+#endif
+    read_file(client->given[CA_FILE], pem);
 }
 
 static void *wires_open(void) {
@@ -1833,10 +2033,26 @@ static int wires_send(void *wires, struct request *request, const struct client 
         curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
         curl_easy_setopt(easy, CURLOPT_CAPATH, folder);
     }
+    if (request->wants_certificate) {
+        /* libcurl reports certificates only after a full handshake. A retry may use any connection,
+           so that a slow handshake cannot cost a seat. */
+        curl_easy_setopt(easy, CURLOPT_CERTINFO, 1L);
+        curl_easy_setopt(easy, CURLOPT_FRESH_CONNECT, failed ? 0L : 1L);
+        curl_easy_setopt(easy, CURLOPT_SSL_SESSIONID_CACHE, 0L);
+    }
     /* Windows' own TLS refuses authorities without a list of revoked certificates, as a pool's. */
     curl_easy_setopt(easy, CURLOPT_SSL_OPTIONS, REVOKE_BEST_EFFORT);
     if (curl_multi_add_handle(wires, easy) != CURLM_OK) return wires_drop(wires, request), 0;
     return 1;
+}
+
+/* The server's own certificate is the first of the chain. */
+static void copy_certificate(CURL *easy, struct text *into) {
+    struct curl_certinfo *chain = NULL;
+    if (curl_easy_getinfo(easy, CURLINFO_CERTINFO, &chain) || !chain || chain->num_of_certs < 1)
+        return;
+    for (const struct curl_slist *field = chain->certinfo[0]; field; field = field->next)
+        if (!strncmp(field->data, "Cert:", 5)) next_certificate(field->data, into);
 }
 
 /* Send and receive, for `seconds` at most or until a request is done. */
@@ -1852,6 +2068,8 @@ static void wires_turn(void *wires, double seconds) {
         request->done = news = 1;
         if (result == CURLE_OK)
             curl_easy_getinfo(message->easy_handle, CURLINFO_RESPONSE_CODE, &request->status);
+        if (result == CURLE_OK && request->wants_certificate)
+            copy_certificate(message->easy_handle, &request->certificate);
         /* OpenSSL has one message for the certificates of both sides. */
         if (strstr(request->fault, "certificate has expired"))
             snprintf(request->fault, FAULT_SIZE, "%s",
@@ -1885,6 +2103,91 @@ static const char *fault_of(const struct request *request) {
                                                             : "no name server has told its address";
 }
 #endif
+
+
+/* ---- The warning before the CA certificate in `ca_file` expires ----
+
+   `licraft renew` renews the pool's CA, but cannot update the copies of ca.crt that clients have.
+   The rule is that of licraft/client/ca_expiry.py. */
+
+#define CA_WARNING_S (30 * 86400.0)
+#define CA_INTERVAL_S 86400.0
+
+/* What a PEM text says about the expiry of its CA certificates. */
+struct ca_summary {
+    int count, any_expires_soon;
+    double expires_s; /* of the CA that verifies the server; 0 if there is none */
+};
+
+static int expires_soon(double expires_s, double now_s) {
+    return now_s < expires_s && expires_s <= now_s + CA_WARNING_S;
+}
+
+/* A renewed CA keeps its name, and one valid copy is enough, so the latest expiry applies. If no CA
+   has the name of the server's `issuer`, an intermediate CA has signed, and any may be its root. */
+static struct ca_summary summarize_cas(const char *pem, struct der issuer, double now_s) {
+    struct ca_summary summary = {0, 0, 0};
+    struct certificate ca;
+    struct text bytes = {0};
+    double issuer_expires_s = 0;
+    while ((pem = next_certificate(pem, &bytes))) {
+        if (!parse_certificate(&bytes, &ca) || !ca.is_ca) continue;
+        summary.count++;
+        summary.any_expires_soon |= expires_soon(ca.expires_s, now_s);
+        summary.expires_s = most(summary.expires_s, ca.expires_s);
+        if (der_equals(ca.subject, issuer)) issuer_expires_s = most(issuer_expires_s, ca.expires_s);
+    }
+    free(bytes.data);
+    if (issuer_expires_s > 0) summary.expires_s = issuer_expires_s;
+    return summary;
+}
+
+/* The daily check, which spans one request because it may need the server's certificate. */
+struct ca_check {
+    struct text pem; /* empty if no check is due */
+    int needs_certificate;
+};
+
+static void begin_ca_check(struct ca_check *check, struct client *client,
+                           const struct server *server) {
+    const struct der unknown = {NULL, 0};
+    memset(check, 0, sizeof *check);
+    if (!client->given[CA_FILE] || strncmp(server->url, "https", 5)) return;
+    lock();
+    int due = wall_s() >= client->ca_check_due_s;
+    unlock();
+    if (!due) return;
+    wires_read_cas(client, &check->pem);
+    struct ca_summary summary = summarize_cas(check->pem.data, unknown, wall_s());
+    /* It can cost a new connection, so it is requested only if it can change the result. */
+    check->needs_certificate = summary.count > 1 && summary.any_expires_soon;
+}
+
+/* The check stays due until a server has responded. */
+static void end_ca_check(struct ca_check *check, struct client *client,
+                         const struct request *request) {
+    if (check->pem.data && request->status) {
+        struct certificate server = {{NULL, 0}, {NULL, 0}, 0, 0};
+        double now_s = wall_s();
+        char date[32];
+        parse_certificate(&request->certificate, &server);
+        double expires_s = summarize_cas(check->pem.data, server.issuer, now_s).expires_s;
+        lock();
+        if (now_s >= client->ca_check_due_s) { /* another thread may have been faster */
+            client->ca_check_due_s = now_s + CA_INTERVAL_S;
+            client->ca_warning_pending = expires_soon(expires_s, now_s);
+            *client->ca_warning.text = 0;
+            if (client->ca_warning_pending)
+                fail(&client->ca_warning, 0,
+                     "the certificate authority in %.300s expires on %.10s, and no license server "
+                     "can be reached after that: ask your administrator for the pool's new ca.crt",
+                     client->given[CA_FILE], iso(expires_s, date));
+            tell(&client->changed);
+        }
+        unlock();
+    }
+    free(check->pem.data);
+}
 
 
 /* ---- Requests ---- */
@@ -1944,9 +2247,10 @@ static void line_close(struct line *line) {
 
 /* Send `body`, which has to stay, or ask without one. */
 static int request_begin(struct line *line, struct request *request, const struct server *server,
-                         const char *path, const char *body) {
+                         const char *path, const char *body, int wants_certificate) {
     char url[URL_SIZE + ID_SIZE + 40];
     memset(request, 0, sizeof *request);
+    request->wants_certificate = wants_certificate;
     snprintf(url, sizeof url, "%s%s", server->url, path);
     lock();
     int failed = server->failed_at > 0;
@@ -1957,6 +2261,7 @@ static int request_begin(struct line *line, struct request *request, const struc
 static void request_end(struct line *line, struct request *request) {
     wires_drop(line->wires, request);
     free(request->answer.data);
+    free(request->certificate.data);
     memset(request, 0, sizeof *request);
 }
 
@@ -2000,15 +2305,17 @@ static int given_up(struct line *line) {
 static void ask(struct line *line, struct server *server, const char *path, const char *body,
                 double patience_s, double wait_s, struct answer *answer) {
     struct request request, look = {0};
+    struct ca_check ca_check;
+    begin_ca_check(&ca_check, line->client, server);
     double now = clock_s(), doubt_at = now + patience_s;
     memset(answer, 0, sizeof *answer);
     answer->sent_at = now;
-    int begun = request_begin(line, &request, server, path, body);
+    int begun = request_begin(line, &request, server, path, body, ca_check.needs_certificate);
     while (begun && !request.done && !given_up(line)) {
         now = clock_s();
         if (now >= doubt_at) {
             if (wait_s < 0 || look.call || now > answer->sent_at + wait_s + ANSWER_S) break;
-            if (!request_begin(line, &look, server, "/healthz", NULL)) break;
+            if (!request_begin(line, &look, server, "/healthz", NULL, 0)) break;
             doubt_at = now + patience_s;
         }
         if (line->meanwhile && wait_s > 0) line->meanwhile(line, server);
@@ -2032,6 +2339,7 @@ static void ask(struct line *line, struct server *server, const char *path, cons
     } else {
         answer->broken = request.done && answer->arrived;
     }
+    end_ca_check(&ca_check, line->client, &request);
     request_end(line, &look);
     request_end(line, &request);
 }
@@ -2098,7 +2406,7 @@ static struct server *next_awake(struct line *line, struct walk *walk, double pa
     int count = 0, left;
     while (count < MAX_SERVERS && (servers[count] = next_server(line->client, walk))) count++;
     if (count < 2) return count ? *servers : NULL;
-    for (int i = 0; i < count; i++) request_begin(line, &looks[i], servers[i], "/healthz", NULL);
+    for (int i = 0; i < count; i++) request_begin(line, &looks[i], servers[i], "/healthz", NULL, 0);
     do {
         line_turn(line, until - clock_s());
         left = 0;
@@ -2188,15 +2496,6 @@ static int read_vendor_keys(struct client *client, const char *text) {
         print += 16;
     }
     return client->keys;
-}
-
-/* Days since 1970 of a date `2027-12-31`, in the Gregorian calendar; -1 if it is none. */
-static long day_of(const char *date) {
-    int year, month, day;
-    if (sscanf(date, "%4d-%2d-%2d", &year, &month, &day) != 3) return -1;
-    year -= month < 3;
-    return 365L * year + year / 4 - year / 100 + year / 400 +
-           (153 * (month + (month < 3 ? 9 : -3)) + 2) / 5 + day - 719469;
 }
 
 /* Whether a license, or what else has such dates, counts today. Days begin at different moments
@@ -3190,7 +3489,7 @@ static void watch_queue(struct line *line, struct server *server) {
     wish->place_at = clock_s() + PLACE_S;
     snprintf(path, sizeof path, "/v1/queue?id=%s", line->client->id);
     request_end(line, &wish->place);
-    request_begin(line, &wish->place, server, path, NULL);
+    request_begin(line, &wish->place, server, path, NULL, 0);
 }
 
 /* Wait for some seconds, or until a claim is over. */
@@ -3633,21 +3932,6 @@ static double length_of(const struct saved *saved) {
 
 static double time_left(const struct saved *saved) {
     return least(saved->asked_s - saved->moment.seen_s + length_of(saved), MAX_TTL_S);
-}
-
-/* Write seconds since 1970 as `2026-12-30T12:00:00Z`, into 32 bytes. */
-static const char *iso(double seconds, char *into) {
-    long long all = (long long)within(0, seconds, 2.5e11);
-    int year = 1970, month = 1, rest = (int)(all % 86400);
-    long day = (long)(all / 86400), begins = 0;
-    for (;;) {
-        snprintf(into, 32, "%04d-%02d-01", year + month / 12, month % 12 + 1);
-        if (day_of(into) > day) break;
-        begins = day_of(into), year += month / 12, month = month % 12 + 1;
-    }
-    snprintf(into, 32, "%04d-%02d-%02dT%02d:%02d:%02dZ", year % 10000, month % 100,
-             (int)((day - begins + 1) % 100), rest / 3600, rest / 60 % 60, rest % 60);
-    return into;
 }
 
 /* The end of the seats, as the clock on the wall will show it. */
@@ -4334,6 +4618,20 @@ static int take_ask(struct client *client, licraft_report *report) {
     return 0;
 }
 
+/* Report the CA warning once, with any seat that is held. It never precedes LICRAFT_GRANTED:
+   programs take the first event other than LICRAFT_QUEUED as the result of their request. */
+static int take_ca_warning(struct client *client, licraft_report *report) {
+    if (!client->ca_warning_pending) return 0;
+    for (struct claim *claim = client->claims; claim; claim = claim->next) {
+        if (!claim->seats || claim->plain || claim->why.code) continue;
+        describe(claim, report);
+        report->event = LICRAFT_CA_EXPIRING, client->ca_warning_pending = 0;
+        strcpy(report->text, client->ca_warning.text);
+        return 1;
+    }
+    return 0;
+}
+
 /* Copy a report to the program, as far as its own is long. */
 static void hand_over(licraft_report *report, licraft_report *into) {
     if (!into) return;
@@ -4870,7 +5168,8 @@ int32_t licraft_next(licraft_client *handle, int64_t wait_ms, licraft_report *in
         double pause = review_all(client), left_s = until - clock_s();
         struct claim *claim = with_event(client, 0);
         if (claim) describe(claim, &report), report.event = take_event(claim);
-        if (claim || take_ask(client, &report) || left_s <= 0) break;
+        if (claim || take_ask(client, &report) || take_ca_warning(client, &report)) break;
+        if (left_s <= 0) break;
         if (client->woken) {
             client->woken = 0;
             break;
@@ -4919,11 +5218,12 @@ static const char *text_of(const struct seat *seat, const char *name, char **mad
         *made = malloc(size);
         return *made && string_of(member(seat->options, name + 7), *made, size) ? *made : NULL;
     }
-    const char *text = !strcmp(name, "id")        ? seat->id
-                       : !strcmp(name, "version") ? seat->version
-                       : !strcmp(name, "expires") ? seat->expires
-                       : !strcmp(name, "until")   ? seat->until
-                                                  : "";
+    const char *text = !strcmp(name, "id")           ? seat->id
+                       : !strcmp(name, "version")    ? seat->version
+                       : !strcmp(name, "expires")    ? seat->expires
+                       : !strcmp(name, "until")      ? seat->until
+                       : !strcmp(name, "ca_warning") ? seat->client->ca_warning.text
+                                                     : "";
     return *text ? text : NULL;
 }
 

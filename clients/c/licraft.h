@@ -57,7 +57,7 @@ typedef struct licraft_seat licraft_seat;
 /* ---- Requests and events. Texts are UTF-8, and are copied. A `wait_ms` of -1 has no end. ---- */
 
 /* It grows when something is added here. licraft_version() has that of the loaded library. */
-#define LICRAFT_VERSION 3
+#define LICRAFT_VERSION 4
 
 /* What has happened to a seat. Later versions may know more: ignore those. */
 enum {
@@ -69,7 +69,10 @@ enum {
     LICRAFT_ENDED = 5,   /* lost for good, or given back: stop working */
     LICRAFT_CLOSED = 6,  /* the client is closed: no more events come */
     LICRAFT_QUEUED = 7,  /* the request waits, and has a new `place` */
-    LICRAFT_ASKED = 8    /* a colleague asks for the seat, which stays: show `text` */
+    LICRAFT_ASKED = 8,   /* a colleague asks for the seat, which stays: show `text` */
+    /* The CA certificate in `ca_file` expires within 30 days: show or log `text`. The seat stays.
+       A client reports it at most once a day, after LICRAFT_GRANTED. */
+    LICRAFT_CA_EXPIRING = 9
 };
 
 /* An event, or how a seat is now: 696 bytes on all systems, without gaps. Set `size` to
@@ -121,7 +124,8 @@ LICRAFT_API licraft_seat *licraft_request(licraft_client *client, const char *fe
 
 /* Whether work may go on: 1 or 0. It waits up to `wait_ms` only while that is not decided: during
    the request, and while a new seat is asked for after the machine has slept. `report` may be NULL;
-   its `event` is the latest one other than LICRAFT_ASKED, which licraft_next still gets. */
+   its `event` is the latest one other than LICRAFT_ASKED and LICRAFT_CA_EXPIRING, which
+   licraft_next still gets. */
 LICRAFT_API int32_t licraft_held(licraft_seat *seat, int64_t wait_ms, licraft_report *report);
 
 /* Fetch the oldest event of a client's seats, and return its `event`: LICRAFT_NOTHING after
@@ -141,7 +145,8 @@ LICRAFT_API void licraft_wake(licraft_client *client);
        options      all options of the license code, as a JSON object
        option.NAME  one of them
        until        the end of an offline seat, 2027-12-31T12:00:00Z
-       ask          the text of the latest LICRAFT_ASKED; also for a seat of licraft_checkout */
+       ask          the text of the latest LICRAFT_ASKED; also for a seat of licraft_checkout
+       ca_warning   the text of LICRAFT_CA_EXPIRING while it applies; also for such a seat */
 LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const char *name,
                                  char *into, int32_t size);
 

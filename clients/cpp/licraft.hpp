@@ -72,7 +72,7 @@ class seat {
     // The name of the server that has the seat.
     std::string server() const { return look(0).server; }
 
-    // "id", "version", "expires", "options", "option.NAME" or "until"; empty if there is none.
+    // "id", "version", "expires", "options", "option.NAME", "until" or "ca_warning"; or empty.
     std::string text(const char *name, const char *feature = nullptr) const {
         std::string text;
         int32_t length = 0;
@@ -86,7 +86,8 @@ class seat {
     // Say that the program does not use the seat for now, or does again: a site may take it back.
     void idle(bool idle) { licraft_idle(seat_.get(), idle); }
 
-    // The next event: LICRAFT_WARNING, _RESUMED, _ASKED or _ENDED; _NOTHING after `wait`; _CLOSED.
+    // The next event: LICRAFT_WARNING, _RESUMED, _ASKED, _CA_EXPIRING or _ENDED; _NOTHING after
+    // `wait`; _CLOSED.
     licraft_report next(milliseconds wait = milliseconds(0)) {
         licraft_report news = empty();
         licraft_next(client_.get(), wait.count(), &news);

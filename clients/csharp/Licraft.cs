@@ -63,6 +63,8 @@ public static class Licraft
         readonly object gate = new object();
         Action<Error> lost;
         Error why;
+        Action<string> caExpiring;
+        string caWarning;
 
         internal Seat(IntPtr client, IntPtr seat)
         {
@@ -79,6 +81,13 @@ public static class Licraft
 
         /// <summary>A colleague asks for the seat, which stays: show the text.</summary>
         public event Action<string> Asked;
+
+        /// <summary>The CA certificate expires within 30 days: show or log the text. At most once a day.</summary>
+        public event Action<string> CaExpiring
+        {
+            add { lock (gate) { caExpiring += value; DeliverCaWarning(); } }
+            remove { lock (gate) caExpiring -= value; }
+        }
 
         /// <summary>The seat is lost for good. If it is so already, a new handler is called at once.</summary>
         public event Action<Error> Lost
@@ -108,7 +117,7 @@ public static class Licraft
             if (now.Held == 0) throw new Error(now);
         }
 
-        /// <summary>"id", "version", "expires", "options", "option.NAME" or "until"; or null.</summary>
+        /// <summary>"id", "version", "expires", "options", "option.NAME", "until" or "ca_warning"; or null.</summary>
         public string Text(string name, string feature = null)
         {
             for (var into = new byte[256]; ; into = new byte[2 * into.Length])
@@ -135,6 +144,16 @@ public static class Licraft
             return now;
         }
 
+        // The warning follows the grant at once, so it is kept until the program has added a handler.
+        void DeliverCaWarning()
+        {
+            var handlers = caExpiring;
+            var text = caWarning;
+            if (handlers == null || text == null) return;
+            caWarning = null;
+            Task.Run(() => handlers(text));
+        }
+
         void Listen()
         {
             // Warnings are told apart from this thread: one that opens a dialog must not hold up Lost.
@@ -147,6 +166,7 @@ public static class Licraft
                 if (news.Event == Event.Resumed) told = told.ContinueWith(_ => Resumed?.Invoke());
                 var text = FromUtf8(news.Text);
                 if (news.Event == Event.Asked) Task.Run(() => Asked?.Invoke(text));
+                if (news.Event == Event.CaExpiring) lock (gate) { caWarning = text; DeliverCaWarning(); }
                 if (news.Event == Event.Closed) return;
             }
             Action<Error> handlers;
@@ -172,7 +192,7 @@ public static class Licraft
     }
 
     // The rest is licraft.h.
-    internal enum Event { Warning = 3, Resumed, Ended, Closed, Queued, Asked }
+    internal enum Event { Warning = 3, Resumed, Ended, Closed, Queued, Asked, CaExpiring }
 
     [StructLayout(LayoutKind.Sequential)]
     internal sealed class Report

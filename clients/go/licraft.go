@@ -81,6 +81,9 @@ type Options struct {
 	OnWarning func(left time.Duration) // the seat ends then, unless it is resumed; on another goroutine
 	OnResumed func()                   // the warning is over; after OnWarning has returned
 	OnAsked   func(text string)        // a colleague asks for the seat, which stays: show the text
+
+	// The CA certificate expires within 30 days: show or log the text. Called at most once a day.
+	OnCAExpiring func(text string)
 }
 
 // Seat is held until Close. All goroutines may use it.
@@ -157,6 +160,8 @@ func (s *Seat) listen(o Options) {
 			tell(o.OnResumed)
 		case news.event == C.LICRAFT_ASKED && o.OnAsked != nil:
 			go o.OnAsked(C.GoString(&news.text[0]))
+		case news.event == C.LICRAFT_CA_EXPIRING && o.OnCAExpiring != nil:
+			go o.OnCAExpiring(C.GoString(&news.text[0]))
 		}
 	}
 }
@@ -186,7 +191,7 @@ func (s *Seat) Server() string {
 	return C.GoString(&now.server[0])
 }
 
-// Text is "id", "version", "expires", "options", "option.NAME" or "until"; "" if there is none.
+// Text is "id", "version", "expires", "options", "option.NAME", "until" or "ca_warning"; "" if there is none.
 // The feature is one of several, or "".
 func (s *Seat) Text(name, feature string) string {
 	for into := make([]C.char, 256); ; into = make([]C.char, 2*len(into)) {

@@ -39,7 +39,7 @@ export interface Seat {
   readonly server: string;
   /** Throws a LicraftError with the reason, unless the seat is valid. */
   ensure(): void;
-  /** "id", "version", "expires", "options", "option.NAME" or "until". */
+  /** "id", "version", "expires", "options", "option.NAME", "until" or "ca_warning". */
   text(name: string, feature?: string): string | undefined;
   /** Says that the seat is not used for now, or is again: a site may take it back. */
   idle(idle: boolean): void;
@@ -50,6 +50,8 @@ export interface Seat {
   on(event: 'resumed', listener: () => void): this;
   /** A colleague asks for the seat, which stays: show the text. */
   on(event: 'asked', listener: (text: string) => void): this;
+  /** The CA certificate expires within 30 days: show or log the text. At most once a day. */
+  on(event: 'caExpiring', listener: (text: string) => void): this;
   on(event: 'lost', listener: (why: LicraftError) => void): this;
 }
 

@@ -13,7 +13,7 @@ const { promisify } = require('node:util');
 const koffi = require('koffi');
 
 const TRUST_ANY_SERVER = 'trust any server';
-const [NOTHING, WARNING, RESUMED, ENDED, QUEUED, ASKED] = [0, 3, 4, 5, 7, 8];
+const [NOTHING, WARNING, RESUMED, ENDED, QUEUED, ASKED, CA_EXPIRING] = [0, 3, 4, 5, 7, 8, 9];
 const CODES = ['ok', 'no_seats', 'unknown_feature', 'not_licensed', 'not_authorized', 'not_proved',
   'invalid', 'unavailable', 'denied', 'lost', 'failed'];
 
@@ -85,6 +85,7 @@ class Seat extends EventEmitter {
     if (news.event === WARNING) this.emit('warning', news.left);
     if (news.event === RESUMED) this.emit('resumed');
     if (news.event === ASKED) this.emit('asked', news.text);
+    if (news.event === CA_EXPIRING) this.emit('caExpiring', news.text);
     if (news.event === ENDED) this.emit('lost', new LicraftError(news));
   }
 

@@ -6,10 +6,11 @@ import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from itertools import count, cycle
 from pathlib import Path
 
+from support.expiring_ca import https_server
 from support.processes import ServerPool, stranger, wait_for
 
 from conformance.projects import key_line
@@ -260,3 +261,20 @@ def all_servers_killed(stage: Stage):
     for holder in holders:
         assert holder.steps <= before[holder] + 1, holder
         assert any(0 < int(left) < pool.ttl_s * 1000 for (left,) in holder.said("warning")), holder
+
+
+def ca_expires_soon(programs: dict[str, tuple[str, Path]], environ, directory: Path):
+    """Programs with an old ca.crt are warned once, and keep working. It needs its own server."""
+    with https_server(directory) as server, ExitStack() as cleanup:
+        (file := directory / "old-ca.crt").write_text(server.ca_copy(10))
+        environ = environ | {"LICRAFT_SERVERS": server.url, "LICRAFT_CA": str(file)}
+        holders, arguments = [], ["cad", "any", str(PATIENCE_S)]
+        for name, (command, at) in programs.items():
+            holders.append(Holder(name, command, at, environ, arguments, directory / f"{name}.out"))
+            cleanup.callback(holders[-1].process.wait)
+            cleanup.callback(holders[-1].process.kill)
+        each(holders, lambda h: h.said("ca"), "is warned of the CA's expiry")
+        work_on(holders)
+        for holder in holders:
+            assert holder.said("ca") == [["expiring", server.warning(file, 10)]], holder
+            assert not holder.said("warning"), holder

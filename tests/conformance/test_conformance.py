@@ -55,6 +55,7 @@ def test_cpp_from_source_and_python_hold_seats_alike(make_pool, tmp_path):
     shell(build, tmp_path, environ)
     programs = {"python": (PYTHON, tmp_path), "cpp": ("./holder", tmp_path)}
     play(make_pool, programs, environ, *QUICK)
+    scenarios.ca_expires_soon(programs, environ, tmp_path / "https")
 
 
 @pytest.mark.parametrize("folder", PACKAGES)
@@ -127,5 +128,6 @@ def test_all_languages_hold_seats_alike(place, make_pool):
         build_holder(name, folder / name, environ)
         programs[name] = LANGUAGES[name].run, folder / name
     play(make_pool, programs, environ, *QUICK, *SLOW)
+    scenarios.ca_expires_soon(programs, environ, folder / "https")
     if untried := [f"{name} ({lacking(name)})" for name in LANGUAGES if name not in AT_HAND]:
         pytest.skip(f"{', '.join(programs)} passed; .ci/install soak for {', '.join(untried)}")

@@ -10,7 +10,7 @@ from typing import NamedTuple
 import pytest
 from c_programs import LOADED, MEMORY, SOURCES, STRICT, THREADS, build_once
 
-NOTHING, GRANTED, REFUSED, WARNING, RESUMED, ENDED, CLOSED, QUEUED, ASKED = range(9)
+NOTHING, GRANTED, REFUSED, WARNING, RESUMED, ENDED, CLOSED, QUEUED, ASKED, CA_EXPIRING = range(10)
 NO_SEATS, NOT_PROVED, INVALID, UNAVAILABLE, LOST, FAILED = 1, 5, 6, 7, 9, 10
 OFTEN = "-DPLACE_S=0.3"
 LONG_MS = 30_000
@@ -41,7 +41,7 @@ class Claims:
             stderr=subprocess.PIPE,
             encoding="utf-8",
         )
-        assert self.process.stdout.readline() == "3 696\n"
+        assert self.process.stdout.readline() == "4 696\n"
 
     def do(self, *words: object) -> str:
         self.process.stdin.write("\t".join(str(word) for word in words if word is not None) + "\n")

@@ -32,8 +32,7 @@ from c_claims import kind_fixture as kind_fixture
 from c_claims import wine_fixture as wine_fixture
 from client_answers import BEAT, CHECKIN, GRANT, beats, moved, problem
 from client_fakes import FakePool, Hang, Lose, Reply, eventually
-from cryptography import x509
-from cryptography.hazmat.primitives.asymmetric.utils import decode_dss_signature
+from support.expiring_ca import readable_by_wine
 
 from licraft.configuration.authority import issue, make_authority
 
@@ -360,15 +359,6 @@ def test_handles_are_freed_in_any_order(pool, claims):
     assert program.held(2)[:3] == (ENDED, INVALID, 0)
     assert (program.do("checkin", 2), program.text("id", seat=3)) == ("0", None)
     assert (program.next().event, program.do("request", 0, "cad", 1, 0)) == (CLOSED, "0")
-
-
-def readable_by_wine(make):
-    """A new certificate; Wine 8 rejects the one in 128 whose signature has a leading zero byte."""
-    while True:
-        made = make()
-        signature = x509.load_pem_x509_certificate(made.cert.encode()).signature
-        if min(decode_dss_signature(signature)).bit_length() > 248:
-            return made
 
 
 def test_https_is_spoken_only_with_servers_of_the_authority(claims, kind, tmp_path):

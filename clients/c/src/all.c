@@ -85,6 +85,10 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 
 #include "client.c"
 
+#include "dates.c"
+
+#include "certificates.c"
+
 #include "servers.c"
 
 #if defined LICRAFT_WINHTTP
@@ -98,6 +102,8 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 #endif
 #include "curl.c"
 #endif
+
+#include "ca_expiry.c"
 
 #include "requests.c"
 

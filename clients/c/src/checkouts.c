@@ -231,7 +231,7 @@ static void watch_queue(struct line *line, struct server *server) {
     wish->place_at = clock_s() + PLACE_S;
     snprintf(path, sizeof path, "/v1/queue?id=%s", line->client->id);
     request_end(line, &wish->place);
-    request_begin(line, &wish->place, server, path, NULL);
+    request_begin(line, &wish->place, server, path, NULL, 0);
 }
 
 /* Wait for some seconds, or until a claim is over. */

@@ -123,7 +123,8 @@ int32_t licraft_next(licraft_client *handle, int64_t wait_ms, licraft_report *in
         double pause = review_all(client), left_s = until - clock_s();
         struct claim *claim = with_event(client, 0);
         if (claim) describe(claim, &report), report.event = take_event(claim);
-        if (claim || take_ask(client, &report) || left_s <= 0) break;
+        if (claim || take_ask(client, &report) || take_ca_warning(client, &report)) break;
+        if (left_s <= 0) break;
         if (client->woken) {
             client->woken = 0;
             break;
@@ -172,11 +173,12 @@ static const char *text_of(const struct seat *seat, const char *name, char **mad
         *made = malloc(size);
         return *made && string_of(member(seat->options, name + 7), *made, size) ? *made : NULL;
     }
-    const char *text = !strcmp(name, "id")        ? seat->id
-                       : !strcmp(name, "version") ? seat->version
-                       : !strcmp(name, "expires") ? seat->expires
-                       : !strcmp(name, "until")   ? seat->until
-                                                  : "";
+    const char *text = !strcmp(name, "id")           ? seat->id
+                       : !strcmp(name, "version")    ? seat->version
+                       : !strcmp(name, "expires")    ? seat->expires
+                       : !strcmp(name, "until")      ? seat->until
+                       : !strcmp(name, "ca_warning") ? seat->client->ca_warning.text
+                                                     : "";
     return *text ? text : NULL;
 }
 

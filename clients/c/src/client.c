@@ -110,7 +110,10 @@ struct client {
     double back_at;            /* when the heartbeats are looked after again, if the program runs */
     double away_until, away_s; /* the last time that it did not */
     unsigned long long chance;
-    licraft_error fault; /* of its settings: each request is refused */
+    licraft_error fault;      /* of its settings: each request is refused */
+    double ca_check_due_s;    /* on the wall clock */
+    licraft_error ca_warning; /* its text is empty unless the CA certificate expires soon */
+    int ca_warning_pending;   /* the program has not fetched it as an event yet */
     /* These do not change once it has started. */
     char *given[SETTINGS];
     licraft_error unreachable; /* why it has offline seats alone */

@@ -31,6 +31,16 @@ static int wires_trust(struct client *client) {
     return file && !fclose(file);
 }
 
+/* Add the PEM text of the trusted CAs. libcurl rereads the file, so a new one takes effect. */
+static void wires_read_cas(const struct client *client, struct text *pem) {
+    add(pem, "");
+#ifndef _WIN32
+    struct stat file; /* reading a pipe would leave nothing for libcurl */
+    if (stat(client->given[CA_FILE], &file) || !S_ISREG(file.st_mode)) return;
+#endif
+    read_file(client->given[CA_FILE], pem);
+}
+
 static void *wires_open(void) {
     CURLM *multi = curl_multi_init();
     /* Do not wait for a thread that looks for a name: that takes as long as name servers do. */
@@ -104,10 +114,26 @@ static int wires_send(void *wires, struct request *request, const struct client 
         curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
         curl_easy_setopt(easy, CURLOPT_CAPATH, folder);
     }
+    if (request->wants_certificate) {
+        /* libcurl reports certificates only after a full handshake. A retry may use any connection,
+           so that a slow handshake cannot cost a seat. */
+        curl_easy_setopt(easy, CURLOPT_CERTINFO, 1L);
+        curl_easy_setopt(easy, CURLOPT_FRESH_CONNECT, failed ? 0L : 1L);
+        curl_easy_setopt(easy, CURLOPT_SSL_SESSIONID_CACHE, 0L);
+    }
     /* Windows' own TLS refuses authorities without a list of revoked certificates, as a pool's. */
     curl_easy_setopt(easy, CURLOPT_SSL_OPTIONS, REVOKE_BEST_EFFORT);
     if (curl_multi_add_handle(wires, easy) != CURLM_OK) return wires_drop(wires, request), 0;
     return 1;
+}
+
+/* The server's own certificate is the first of the chain. */
+static void copy_certificate(CURL *easy, struct text *into) {
+    struct curl_certinfo *chain = NULL;
+    if (curl_easy_getinfo(easy, CURLINFO_CERTINFO, &chain) || !chain || chain->num_of_certs < 1)
+        return;
+    for (const struct curl_slist *field = chain->certinfo[0]; field; field = field->next)
+        if (!strncmp(field->data, "Cert:", 5)) next_certificate(field->data, into);
 }
 
 /* Send and receive, for `seconds` at most or until a request is done. */
@@ -123,6 +149,8 @@ static void wires_turn(void *wires, double seconds) {
         request->done = news = 1;
         if (result == CURLE_OK)
             curl_easy_getinfo(message->easy_handle, CURLINFO_RESPONSE_CODE, &request->status);
+        if (result == CURLE_OK && request->wants_certificate)
+            copy_certificate(message->easy_handle, &request->certificate);
         /* OpenSSL has one message for the certificates of both sides. */
         if (strstr(request->fault, "certificate has expired"))
             snprintf(request->fault, FAULT_SIZE, "%s",

@@ -13,7 +13,16 @@
 
 typedef void CURL, CURLM;
 typedef int CURLcode, CURLoption, CURLMoption, CURLINFO, curl_socket_t, curlsocktype;
-struct curl_slist;
+
+struct curl_slist {
+    char *data;
+    struct curl_slist *next;
+};
+
+struct curl_certinfo {
+    int num_of_certs;
+    struct curl_slist **certinfo;
+};
 
 typedef struct {
     int msg;
@@ -39,9 +48,12 @@ enum {
     CURL_HTTP_VERSION_1_1 = 2,
     CURL_SOCKOPT_OK = 0,
     CURL_SOCKOPT_ERROR = 1,
+    CURLOPT_FRESH_CONNECT = 74,
     CURLOPT_HTTP_VERSION = 84,
     CURLOPT_DNS_CACHE_TIMEOUT = 92,
     CURLOPT_NOSIGNAL = 99,
+    CURLOPT_SSL_SESSIONID_CACHE = 150,
+    CURLOPT_CERTINFO = 172,
     CURLOPT_SSL_OPTIONS = 216,
     CURLOPT_WRITEDATA = 10001,
     CURLOPT_URL = 10002,
@@ -57,7 +69,8 @@ enum {
     CURLINFO_PRIVATE = 0x100015,
     CURLINFO_RESPONSE_CODE = 0x200002,
     CURLINFO_NAMELOOKUP_TIME = 0x300004,
-    CURLINFO_PRETRANSFER_TIME = 0x300006
+    CURLINFO_PRETRANSFER_TIME = 0x300006,
+    CURLINFO_CERTINFO = 0x400022
 };
 
 #define CURL_FUNCTIONS(EACH)                                                                       \

@@ -130,6 +130,20 @@ static int take_ask(struct client *client, licraft_report *report) {
     return 0;
 }
 
+/* Report the CA warning once, with any seat that is held. It never precedes LICRAFT_GRANTED:
+   programs take the first event other than LICRAFT_QUEUED as the result of their request. */
+static int take_ca_warning(struct client *client, licraft_report *report) {
+    if (!client->ca_warning_pending) return 0;
+    for (struct claim *claim = client->claims; claim; claim = claim->next) {
+        if (!claim->seats || claim->plain || claim->why.code) continue;
+        describe(claim, report);
+        report->event = LICRAFT_CA_EXPIRING, client->ca_warning_pending = 0;
+        strcpy(report->text, client->ca_warning.text);
+        return 1;
+    }
+    return 0;
+}
+
 /* Copy a report to the program, as far as its own is long. */
 static void hand_over(licraft_report *report, licraft_report *into) {
     if (!into) return;

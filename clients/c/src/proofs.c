@@ -64,15 +64,6 @@ static int read_vendor_keys(struct client *client, const char *text) {
     return client->keys;
 }
 
-/* Days since 1970 of a date `2027-12-31`, in the Gregorian calendar; -1 if it is none. */
-static long day_of(const char *date) {
-    int year, month, day;
-    if (sscanf(date, "%4d-%2d-%2d", &year, &month, &day) != 3) return -1;
-    year -= month < 3;
-    return 365L * year + year / 4 - year / 100 + year / 400 +
-           (153 * (month + (month < 3 ? 9 : -3)) + 2) / 5 + day - 719469;
-}
-
 /* Whether a license, or what else has such dates, counts today. Days begin at different moments
    around the world, and clocks are off. */
 static int counts_today(const char *license) {

@@ -55,9 +55,10 @@ static void line_close(struct line *line) {
 
 /* Send `body`, which has to stay, or ask without one. */
 static int request_begin(struct line *line, struct request *request, const struct server *server,
-                         const char *path, const char *body) {
+                         const char *path, const char *body, int wants_certificate) {
     char url[URL_SIZE + ID_SIZE + 40];
     memset(request, 0, sizeof *request);
+    request->wants_certificate = wants_certificate;
     snprintf(url, sizeof url, "%s%s", server->url, path);
     lock();
     int failed = server->failed_at > 0;
@@ -68,6 +69,7 @@ static int request_begin(struct line *line, struct request *request, const struc
 static void request_end(struct line *line, struct request *request) {
     wires_drop(line->wires, request);
     free(request->answer.data);
+    free(request->certificate.data);
     memset(request, 0, sizeof *request);
 }
 
@@ -111,15 +113,17 @@ static int given_up(struct line *line) {
 static void ask(struct line *line, struct server *server, const char *path, const char *body,
                 double patience_s, double wait_s, struct answer *answer) {
     struct request request, look = {0};
+    struct ca_check ca_check;
+    begin_ca_check(&ca_check, line->client, server);
     double now = clock_s(), doubt_at = now + patience_s;
     memset(answer, 0, sizeof *answer);
     answer->sent_at = now;
-    int begun = request_begin(line, &request, server, path, body);
+    int begun = request_begin(line, &request, server, path, body, ca_check.needs_certificate);
     while (begun && !request.done && !given_up(line)) {
         now = clock_s();
         if (now >= doubt_at) {
             if (wait_s < 0 || look.call || now > answer->sent_at + wait_s + ANSWER_S) break;
-            if (!request_begin(line, &look, server, "/healthz", NULL)) break;
+            if (!request_begin(line, &look, server, "/healthz", NULL, 0)) break;
             doubt_at = now + patience_s;
         }
         if (line->meanwhile && wait_s > 0) line->meanwhile(line, server);
@@ -143,6 +147,7 @@ static void ask(struct line *line, struct server *server, const char *path, cons
     } else {
         answer->broken = request.done && answer->arrived;
     }
+    end_ca_check(&ca_check, line->client, &request);
     request_end(line, &look);
     request_end(line, &request);
 }
@@ -209,7 +214,7 @@ static struct server *next_awake(struct line *line, struct walk *walk, double pa
     int count = 0, left;
     while (count < MAX_SERVERS && (servers[count] = next_server(line->client, walk))) count++;
     if (count < 2) return count ? *servers : NULL;
-    for (int i = 0; i < count; i++) request_begin(line, &looks[i], servers[i], "/healthz", NULL);
+    for (int i = 0; i < count; i++) request_begin(line, &looks[i], servers[i], "/healthz", NULL, 0);
     do {
         line_turn(line, until - clock_s());
         left = 0;

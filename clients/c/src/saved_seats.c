@@ -74,21 +74,6 @@ static double time_left(const struct saved *saved) {
     return least(saved->asked_s - saved->moment.seen_s + length_of(saved), MAX_TTL_S);
 }
 
-/* Write seconds since 1970 as `2026-12-30T12:00:00Z`, into 32 bytes. */
-static const char *iso(double seconds, char *into) {
-    long long all = (long long)within(0, seconds, 2.5e11);
-    int year = 1970, month = 1, rest = (int)(all % 86400);
-    long day = (long)(all / 86400), begins = 0;
-    for (;;) {
-        snprintf(into, 32, "%04d-%02d-01", year + month / 12, month % 12 + 1);
-        if (day_of(into) > day) break;
-        begins = day_of(into), year += month / 12, month = month % 12 + 1;
-    }
-    snprintf(into, 32, "%04d-%02d-%02dT%02d:%02d:%02dZ", year % 10000, month % 100,
-             (int)((day - begins + 1) % 100), rest / 3600, rest / 60 % 60, rest % 60);
-    return into;
-}
-
 /* The end of the seats, as the clock on the wall will show it. */
 static const char *until_of(const struct saved *saved, char *into) {
     return iso(saved->asked_s + length_of(saved) - saved->moment.ahead_s, into);

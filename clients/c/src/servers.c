@@ -139,5 +139,7 @@ struct request {
     int done;
     long status; /* 0 unless the whole answer has come */
     struct text answer;
+    int wants_certificate;
+    struct text certificate; /* the server's, as DER, if it is wanted and the TLS library has it */
     char fault[FAULT_SIZE];
 };

@@ -66,6 +66,20 @@ static int wires_trust(struct client *client) {
     return store && CertCloseStore(store, 0);
 }
 
+/* Add the PEM text of the trusted CAs, as it was when the client started. */
+static void wires_read_cas(const struct client *client, struct text *pem) {
+    add(pem, client->authorities);
+}
+
+static void copy_certificate(HINTERNET handle, struct text *into) {
+    const CERT_CONTEXT *shown = NULL;
+    DWORD size = sizeof shown;
+    if (!WinHttpQueryOption(handle, WINHTTP_OPTION_SERVER_CERT_CONTEXT, (void *)&shown, &size))
+        return;
+    add_bytes(into, (const char *)shown->pbCertEncoded, shown->cbCertEncoded);
+    CertFreeCertificateContext(shown);
+}
+
 /* Whether one of the authorities vouches for the server of a request. WinHTTP checks its name. */
 static int is_trusted(HINTERNET handle, const char *authorities) {
     CERT_CHAIN_ENGINE_CONFIG only = {0};
@@ -243,6 +257,8 @@ static void go_on(struct call *call, HINTERNET handle, DWORD step, DWORD result)
     DWORD status = 0, size = sizeof status;
     int read = step == WINHTTP_CALLBACK_STATUS_READ_COMPLETE;
     if (read) add_bytes(&request->answer, call->chunk, result);
+    if (step == WINHTTP_CALLBACK_STATUS_HEADERS_AVAILABLE && request->wants_certificate)
+        copy_certificate(handle, &request->certificate);
     if (step == WINHTTP_CALLBACK_STATUS_REQUEST_ERROR) {
         fail_call(call, result);
     } else if (request->answer.failed || request->answer.size > MAX_ANSWER) {

@@ -286,6 +286,80 @@ static void follow_moments(void) {
     }
 }
 
+static void show_ca_summary(const char *path) {
+    struct text pem = {0};
+    read_file(path, &pem);
+    struct ca_summary summary = summarize_cas(pem.data, (struct der){NULL, 0}, 0);
+    printf("%d %.0f\n", summary.count, summary.expires_s);
+    free(pem.data);
+}
+
+/* Check out on several days, and print whether an event is pending, and the warning. Before the
+   last one, the file `renewed` replaces that in LICRAFT_CA. */
+static void follow_ca_warning(const char *renewed) {
+    static const int hours[] = {0, 25, 48, 50, 75};
+    licraft_settings settings = {.by_hand = 1};
+    licraft_client *handle = licraft_open(&settings, NULL);
+    struct client *client = find_client(handle);
+    for (int i = 0; i < 5; i++) {
+        char text[500];
+        back_s = -3600.0 * hours[i];
+        if (i == 4 && rename(renewed, getenv("LICRAFT_CA"))) exit(1);
+        licraft_seat *seat = licraft_checkout(handle, "cad", 1, 60, NULL, NULL);
+        if (!seat) exit(1);
+        licraft_text(seat, NULL, "ca_warning", text, sizeof text);
+        printf("%d %s\n", client->ca_warning_pending, text);
+        client->ca_warning_pending = 0;
+        licraft_checkin(seat);
+    }
+    licraft_close(handle);
+}
+
+/* A copy with a few changed bytes, perhaps cut off. It has no spare byte but a requested zero, so
+   that a sanitizer sees every read past its end. */
+static struct text mutated(const struct text *from, struct client *random, int with_zero) {
+    static const char special[] = "\x00\x01\x17\x18\x30\x7f\x80\x81\x82\x84\x85\xff-=\r";
+    struct text copy = *from;
+    if (chance(random) < 0.2) copy.size = 1 + (size_t)(chance(random) * (double)from->size);
+    if (!(copy.data = calloc(1, copy.size + (size_t)with_zero))) exit(1);
+    memcpy(copy.data, from->data, copy.size);
+    for (int left = (int)(chance(random) * 4); left >= 0; left--) {
+        char byte = (char)(int)(chance(random) * 256);
+        if (chance(random) < 0.5) byte = special[(int)(chance(random) * (sizeof special - 1))];
+        copy.data[(size_t)(chance(random) * (double)copy.size)] = byte;
+    }
+    return copy;
+}
+
+/* Parse mutations of a PEM file and of its certificates; print how many pass, and how many fail. */
+static void fuzz_certificates(const char *path) {
+    struct client random = {.chance = 1};
+    struct text pem = {0}, bytes = {0};
+    struct certificate original, found;
+    long results[2] = {0, 0};
+    read_file(path, &pem);
+    for (const char *rest = pem.data; (rest = next_certificate(rest, &bytes));) {
+        if (!parse_certificate(&bytes, &original)) exit(1);
+        for (int round = 0; round < 20000; round++) {
+            struct text copy = mutated(&bytes, &random, 0);
+            /* Keep the two outer lengths right, or a cut would never get past them. */
+            for (size_t at = 2; round % 2 && at <= 6 && at + 2 <= copy.size; at += 4) {
+                size_t length = copy.size - at - 2;
+                copy.data[at] = (char)(length >> 8), copy.data[at + 1] = (char)length;
+            }
+            results[parse_certificate(&copy, &found)]++;
+            free(copy.data);
+            if (round % 20) continue;
+            copy = mutated(&pem, &random, 1);
+            summarize_cas(copy.data, original.subject, 0);
+            free(copy.data);
+        }
+    }
+    printf("%ld %ld\n", results[1], results[0]);
+    free(pem.data);
+    free(bytes.data);
+}
+
 int main(int count, char **arguments) {
     char line[20000], text[20000];
     if (count > 2) {
@@ -299,6 +373,9 @@ int main(int count, char **arguments) {
         else if (!strcmp(part, "versions")) compare_versions();
         else if (!strcmp(part, "traits")) show_traits(with);
         else if (!strcmp(part, "moments")) follow_moments();
+        else if (!strcmp(part, "ca_summary")) show_ca_summary(with);
+        else if (!strcmp(part, "ca_days")) follow_ca_warning(with);
+        else if (!strcmp(part, "ca_fuzz")) fuzz_certificates(with);
         else fuzz(strtoull(part, NULL, 10), atol(with));
         return 0;
     }

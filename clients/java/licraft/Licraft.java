@@ -89,6 +89,9 @@ public final class Licraft {
         private volatile Consumer<Duration> onWarning = left -> {};
         private volatile Runnable onResumed = () -> {};
         private volatile Consumer<String> onAsked = text -> {};
+        private Consumer<String> onCaExpiring; // guarded by caLock, as is caWarning
+        private String caWarning;
+        private final Object caLock = new Object();
 
         private Seat() {}
 
@@ -100,6 +103,12 @@ public final class Licraft {
 
         /** A colleague asks for the seat, which stays: show the text. */
         public Seat onAsked(Consumer<String> listener) { onAsked = listener; return this; }
+
+        /** The CA certificate expires within 30 days: show or log the text. At most once a day. */
+        public Seat onCaExpiring(Consumer<String> listener) {
+            synchronized (caLock) { onCaExpiring = listener; deliverCaWarning(); }
+            return this;
+        }
 
         /** The seat is lost for good. If it is so already, the listener is called at once. */
         public Seat onLost(Consumer<Failure> listener) { lost.thenAccept(why -> tell(() -> listener.accept(why))); return this; }
@@ -119,7 +128,7 @@ public final class Licraft {
         /** The name of the server that has the seat. */
         public String server() { return Native.toString(look(0).server, "UTF-8"); }
 
-        /** "id", "version", "expires", "options", "option.NAME" or "until"; null if there is none. */
+        /** "id", "version", "expires", "options", "option.NAME", "until" or "ca_warning"; null if there is none. */
         public String text(String name) { return text(name, null); }
 
         /** The same for one of several features. */
@@ -155,8 +164,18 @@ public final class Licraft {
                 if (news.event == RESUMED) told = told.thenRunAsync(() -> tell(onResumed));
                 String text = Native.toString(news.text, "UTF-8");
                 if (news.event == ASKED) inBackground(() -> onAsked.accept(text));
+                if (news.event == CA_EXPIRING) synchronized (caLock) { caWarning = text; deliverCaWarning(); }
                 if (news.event == ENDED) lost.complete(new Failure(news));
             }
+        }
+
+        /** The warning follows the grant at once, so it is kept until the program has set a listener. */
+        private void deliverCaWarning() {
+            Consumer<String> listener = onCaExpiring;
+            String text = caWarning;
+            if (listener == null || text == null) return;
+            caWarning = null;
+            inBackground(() -> listener.accept(text));
         }
 
         /** A listener's exception is reported, and later events still come. */
@@ -187,7 +206,8 @@ public final class Licraft {
         OK, NO_SEATS, UNKNOWN_FEATURE, NOT_LICENSED, NOT_AUTHORIZED, NOT_PROVED, INVALID, UNAVAILABLE, DENIED, LOST, FAILED
     }
 
-    private static final int NOTHING = 0, WARNING = 3, RESUMED = 4, ENDED = 5, CLOSED = 6, QUEUED = 7, ASKED = 8;
+    private static final int NOTHING = 0, WARNING = 3, RESUMED = 4, ENDED = 5, CLOSED = 6, QUEUED = 7, ASKED = 8,
+        CA_EXPIRING = 9;
 
     /** licraft_report of licraft.h; public for JNA alone. */
     @Structure.FieldOrder({"size", "event", "code", "held", "tag", "leftMs", "ttlMs", "place", "days", "server", "text"})

@@ -4,7 +4,8 @@
 //! Hold seats of a licraft pool.
 
 use std::ffi::{c_char, CString};
-use std::{fmt, ptr::null, time::Duration};
+use std::time::{Duration, Instant};
+use std::{fmt, ptr::null};
 
 /// In place of the vendor's key: no proofs, so that `licraft demo` unlocks the program.
 pub const TRUST_ANY_SERVER: &str = "trust any server";
@@ -115,6 +116,11 @@ impl Seat {
         }
     }
 
+    /// A line to show or log while the CA certificate expires within 30 days. It is updated once a day.
+    pub fn ca_warning(&self) -> Option<String> {
+        self.text("ca_warning", None)
+    }
+
     /// Says that the seat is not used for now, or is again: a site may take it back.
     pub fn idle(&self, idle: bool) {
         unsafe { licraft_idle(self.seat, idle.into()) };
@@ -122,12 +128,15 @@ impl Seat {
 
     /// The next event, if one comes within `wait`.
     pub fn next(&self, wait: Duration) -> Option<Event> {
+        let began = Instant::now();
         let news = ask(licraft_next, self.client, ms(wait));
         match news.event {
             WARNING => Some(Event::Warning(news.left())),
             RESUMED => Some(Event::Resumed),
             ASKED => Some(Event::Asked(string(&news.text))),
             ENDED => Some(Event::Lost(news.error())),
+            // See `ca_warning`: a new variant of `Event` would break programs that match all of them.
+            CA_EXPIRING => self.next(wait.saturating_sub(began.elapsed())),
             _ => None,
         }
     }
@@ -169,6 +178,7 @@ const RESUMED: i32 = 4;
 const ENDED: i32 = 5;
 const QUEUED: i32 = 7;
 const ASKED: i32 = 8;
+const CA_EXPIRING: i32 = 9;
 
 #[repr(C)]
 #[rustfmt::skip]

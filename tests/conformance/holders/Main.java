@@ -21,6 +21,7 @@ public class Main {
             });
             seat.onResumed(() -> out.println("resumed"));
             seat.onAsked(text -> out.println("asked " + text));
+            seat.onCaExpiring(text -> out.println("ca expiring " + text));
             seat.onLost(why -> {
                 out.println("lost " + why.code + " " + why.getMessage());
                 lost.release();

@@ -26,6 +26,7 @@ static class Holder
                 };
                 seat.Resumed += () => Console.WriteLine("resumed");
                 seat.Asked += text => Console.WriteLine($"asked {text}");
+                seat.CaExpiring += text => Console.WriteLine($"ca expiring {text}");
                 seat.Lost += why => { Console.WriteLine($"lost {why.Code} {why.Message}"); lost.Set(); };
                 Console.WriteLine($"granted {seat.Text("id")} {seat.Text("options")}");
                 seat.Idle(false);

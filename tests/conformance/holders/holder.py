@@ -5,6 +5,7 @@ that is called `dialog...` has a warning that is never closed. Status 2: refused
 """
 
 import json
+import logging
 import os
 import sys
 import threading
@@ -13,6 +14,9 @@ from licraft.client import Client, ClientError
 
 feature, key, wait_s, stop = sys.argv[1:]
 lost = threading.Event()
+ca_handler = logging.StreamHandler(sys.stdout)
+ca_handler.setFormatter(logging.Formatter("ca expiring %(message)s"))
+logging.getLogger("licraft.client.ca").addHandler(ca_handler)
 
 
 def say(*words):

@@ -24,6 +24,7 @@ int main(int, char **arguments) {
             if (news.event == LICRAFT_WARNING) std::cout << "warning " << news.left_ms << std::endl;
             if (news.event == LICRAFT_RESUMED) std::cout << "resumed" << std::endl;
             if (news.event == LICRAFT_ASKED) std::cout << "asked " << news.text << std::endl;
+            if (news.event == LICRAFT_CA_EXPIRING) std::cout << "ca expiring " << news.text << std::endl;
             if (news.event != LICRAFT_ENDED) continue;
             std::cout << "lost " << news.code << " " << news.text << std::endl;
             return 3;

@@ -18,10 +18,11 @@ func main() {
 	wait, _ := time.ParseDuration(os.Args[3] + "s")
 	seat, err := licraft.Checkout(context.Background(), feature, key, &licraft.Options{
 		Count: 2, Wait: wait, Version: "1.5",
-		Settings:  map[string]string{"app": "Zeichnung \u00e4\u20ac"},
-		OnQueued:  func(place int) { fmt.Println("queued", place) },
-		OnResumed: func() { fmt.Println("resumed") },
-		OnAsked:   func(text string) { fmt.Println("asked", text) },
+		Settings:     map[string]string{"app": "Zeichnung \u00e4\u20ac"},
+		OnQueued:     func(place int) { fmt.Println("queued", place) },
+		OnResumed:    func() { fmt.Println("resumed") },
+		OnAsked:      func(text string) { fmt.Println("asked", text) },
+		OnCAExpiring: func(text string) { fmt.Println("ca expiring", text) },
 		OnWarning: func(left time.Duration) {
 			fmt.Println("warning", left.Milliseconds())
 			if strings.HasPrefix(feature, "dialog") {

@@ -16,6 +16,7 @@ const seat = await checkout(feature, key === 'any' ? TRUST_ANY_SERVER : key, {
 seat.on('warning', (left) => console.log(`warning ${left}`));
 seat.on('resumed', () => console.log('resumed'));
 seat.on('asked', (text) => console.log(`asked ${text}`));
+seat.on('caExpiring', (text) => console.log(`ca expiring ${text}`));
 seat.on('lost', (why) => {
   console.log(`lost ${why.code} ${why.message}`);
   process.exit(3);

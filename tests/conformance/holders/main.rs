@@ -19,6 +19,9 @@ fn main() {
     });
     println!("granted {} {}", seat.text("id", None).unwrap(), seat.text("options", None).unwrap());
     seat.idle(false);
+    if let Some(text) = seat.ca_warning() {
+        println!("ca expiring {text}");
+    }
     let mut valid = true;
     while !Path::new(&arguments[4]).exists() {
         valid = valid && seat.valid();

@@ -1,0 +1,83 @@
+/* ---- The warning before the CA certificate in `ca_file` expires ----
+
+   `licraft renew` renews the pool's CA, but cannot update the copies of ca.crt that clients have.
+   The rule is that of licraft/client/ca_expiry.py. */
+
+#define CA_WARNING_S (30 * 86400.0)
+#define CA_INTERVAL_S 86400.0
+
+/* What a PEM text says about the expiry of its CA certificates. */
+struct ca_summary {
+    int count, any_expires_soon;
+    double expires_s; /* of the CA that verifies the server; 0 if there is none */
+};
+
+static int expires_soon(double expires_s, double now_s) {
+    return now_s < expires_s && expires_s <= now_s + CA_WARNING_S;
+}
+
+/* A renewed CA keeps its name, and one valid copy is enough, so the latest expiry applies. If no CA
+   has the name of the server's `issuer`, an intermediate CA has signed, and any may be its root. */
+static struct ca_summary summarize_cas(const char *pem, struct der issuer, double now_s) {
+    struct ca_summary summary = {0, 0, 0};
+    struct certificate ca;
+    struct text bytes = {0};
+    double issuer_expires_s = 0;
+    while ((pem = next_certificate(pem, &bytes))) {
+        if (!parse_certificate(&bytes, &ca) || !ca.is_ca) continue;
+        summary.count++;
+        summary.any_expires_soon |= expires_soon(ca.expires_s, now_s);
+        summary.expires_s = most(summary.expires_s, ca.expires_s);
+        if (der_equals(ca.subject, issuer)) issuer_expires_s = most(issuer_expires_s, ca.expires_s);
+    }
+    free(bytes.data);
+    if (issuer_expires_s > 0) summary.expires_s = issuer_expires_s;
+    return summary;
+}
+
+/* The daily check, which spans one request because it may need the server's certificate. */
+struct ca_check {
+    struct text pem; /* empty if no check is due */
+    int needs_certificate;
+};
+
+static void begin_ca_check(struct ca_check *check, struct client *client,
+                           const struct server *server) {
+    const struct der unknown = {NULL, 0};
+    memset(check, 0, sizeof *check);
+    if (!client->given[CA_FILE] || strncmp(server->url, "https", 5)) return;
+    lock();
+    int due = wall_s() >= client->ca_check_due_s;
+    unlock();
+    if (!due) return;
+    wires_read_cas(client, &check->pem);
+    struct ca_summary summary = summarize_cas(check->pem.data, unknown, wall_s());
+    /* It can cost a new connection, so it is requested only if it can change the result. */
+    check->needs_certificate = summary.count > 1 && summary.any_expires_soon;
+}
+
+/* The check stays due until a server has responded. */
+static void end_ca_check(struct ca_check *check, struct client *client,
+                         const struct request *request) {
+    if (check->pem.data && request->status) {
+        struct certificate server = {{NULL, 0}, {NULL, 0}, 0, 0};
+        double now_s = wall_s();
+        char date[32];
+        parse_certificate(&request->certificate, &server);
+        double expires_s = summarize_cas(check->pem.data, server.issuer, now_s).expires_s;
+        lock();
+        if (now_s >= client->ca_check_due_s) { /* another thread may have been faster */
+            client->ca_check_due_s = now_s + CA_INTERVAL_S;
+            client->ca_warning_pending = expires_soon(expires_s, now_s);
+            *client->ca_warning.text = 0;
+            if (client->ca_warning_pending)
+                fail(&client->ca_warning, 0,
+                     "the certificate authority in %.300s expires on %.10s, and no license server "
+                     "can be reached after that: ask your administrator for the pool's new ca.crt",
+                     client->given[CA_FILE], iso(expires_s, date));
+            tell(&client->changed);
+        }
+        unlock();
+    }
+    free(check->pem.data);
+}
