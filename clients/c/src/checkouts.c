@@ -137,7 +137,7 @@ static enum meaning take(struct line *line, struct wish *wish, struct server *se
     return code == LICRAFT_FAILED ? FINAL : code ? ELSEWHERE : DONE;
 }
 
-/* Whether a server has refused a member that version 0.1 does not know. */
+/* Legacy: whether this is the fixed text with which version 0.1 refuses a newer member. */
 static int is_older(const licraft_error *why) {
     return why->code == LICRAFT_INVALID &&
            (strstr(why->text, "`waited`") || strstr(why->text, "`booking`") ||
