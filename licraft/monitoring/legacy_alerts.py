@@ -4,7 +4,7 @@ Those releases identify an alert by a regular expression over its text. Their wo
 here, and translated in both directions: `parse` makes a structured alert of an old line, and `text`
 and `key` give what an old release would have called a structured alert.
 
-Never reword this file. It is the only place that may parse a message.
+Never reword this file. It is the only place that may parse an alert's text.
 """
 
 # ruff: noqa: E501
