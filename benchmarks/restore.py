@@ -20,7 +20,8 @@ from benchmarks.systems import FEATURE, SEATS, licraft_servers, wait_until_deplo
 from licraft.client import Client
 
 
-def _pool(*words: object) -> None:
+def run_pool_command(*words: object) -> None:
+    """Run `licraft pool` with these arguments; exits if it fails."""
     command = [sys.executable, "-m", "licraft", "pool", *map(str, words)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if done.returncode:
@@ -35,17 +36,17 @@ def _restore() -> float:
     ):
         file, at = pool.folder.with_name("saved.tgz"), f"--server={pool.urls['alpha']}"
         program.checkout(FEATURE)
-        _pool("save", file, "--dir", pool.folder, at)
+        run_pool_command("save", file, "--dir", pool.folder, at)
         for node in pool.nodes.values():
             node.kill()
         shutil.rmtree(pool.folder)
 
         began_s = time.perf_counter()
-        _pool("restore", file, "--into", pool.folder)
+        run_pool_command("restore", file, "--into", pool.folder)
         for node in pool.nodes.values():
             node.start()
         wait_until_deployed(pool, {})
-        _pool("restore", file, at)
+        run_pool_command("restore", file, at)
         program.checkout(FEATURE, wait=60)
         return time.perf_counter() - began_s
 

@@ -1,0 +1,161 @@
+"""How long do `pool save` and `pool restore` take at the limits, and do the servers stay up?
+
+Three real servers at default settings keep 100,000 offline seats, each proved to its program. Each
+run saves the pool, kills the servers, deletes their data, and restores the backup with `--now`.
+Meanwhile every server is asked for `/healthz` every 10 ms: the slowest response is the longest
+stall of an event loop. A server that was marked down has a higher incarnation afterwards.
+
+Usage: python -m benchmarks.large_restore [--offline 100000] [--runs 3] [--json FILE]
+"""
+
+from __future__ import annotations
+
+import shutil
+import statistics
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict, dataclass
+from http.client import HTTPConnection
+
+import msgspec
+
+from benchmarks.figures import options_of, show
+from benchmarks.restore import run_pool_command
+from benchmarks.systems import FEATURE, Cluster, licraft_servers, wait_until_deployed
+from licraft.client import Client
+from licraft.core.kept import MAX_KEPT, Kept, KeptFor
+from licraft.core.rights import Right
+from licraft.core.saved_parts import decode_saved, encode_saved
+from licraft.wire import SavedPool
+
+_POLL_S = 0.01
+_WITHIN_S = 120.0
+_AFTERMATH_S = 6.0
+"""Two leases: a snapshot may follow the command, and a server may go down after that."""
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """One command: its duration, the longest stall, and how often a server was marked down."""
+
+    seconds: float
+    stall_ms: float
+    downs: int
+
+
+def _with_offline_seats(saved: SavedPool, count: int) -> SavedPool:
+    """Add offline seats to a saved state; real checkouts would take much longer."""
+    state = decode_saved(saved.state)
+    now_s, until_s = state.time_s, state.time_s + 7 * 86_400
+    for number in range(count):
+        id = f"{number:032x}"
+        client = id, f"user{number}", f"laptop{number}.example.com", 10_000, "cad"
+        machine = f"{number:0100x}"
+        state.kept[id] = Kept(
+            KeptFor.OFFLINE, FEATURE, 1, client, until_s, until_s, machine, since_s=now_s
+        )
+        state.rights.add(id, Right(("",), FEATURE, 1, proved=True))
+    return msgspec.structs.replace(saved, state=encode_saved(state))
+
+
+def _restart_empty(pool: Cluster) -> None:
+    """Kill all servers, and start them without data or a license."""
+    for name, node in pool.nodes.items():
+        node.kill()
+        (pool.folder / f"{name}.lic").unlink(missing_ok=True)
+    shutil.rmtree(pool.folder / "data")
+    for node in pool.nodes.values():
+        node.start()
+    wait_until_deployed(pool, {})
+
+
+def _longest_stall_ms(url: str, done: threading.Event) -> float:
+    connection = HTTPConnection(url.partition("://")[2], timeout=_WITHIN_S)
+    longest_s = 0.0
+    try:
+        while not done.wait(_POLL_S):
+            began_s = time.perf_counter()
+            connection.request("GET", "/healthz")
+            connection.getresponse().read()
+            longest_s = max(longest_s, time.perf_counter() - began_s)
+    finally:
+        connection.close()
+    return longest_s * 1e3
+
+
+def _incarnations(admin: Client) -> int:
+    """The sum of the servers' incarnations, once all are up."""
+    deadline_s = time.monotonic() + _WITHIN_S
+    while time.monotonic() < deadline_s:
+        servers = admin.pool().servers
+        if all(server.state == "up" for server in servers):
+            return sum(server.incarnation for server in servers)
+        time.sleep(10 * _POLL_S)  # Only polling shows that a server is up.
+    sys.exit(f"the servers are not up within {_WITHIN_S:.0f} s")
+
+
+def _measure(pool: Cluster, admin: Client, *words: object) -> Run:
+    """Run `licraft pool` with these arguments, and watch the servers."""
+    before, done = _incarnations(admin), threading.Event()
+    with ThreadPoolExecutor(len(pool.urls)) as threads:
+        stalls = [threads.submit(_longest_stall_ms, url, done) for url in pool.urls.values()]
+        try:
+            began_s = time.perf_counter()
+            run_pool_command(*words, f"--server={pool.urls['alpha']}")
+            seconds = time.perf_counter() - began_s
+            time.sleep(_AFTERMATH_S)  # The servers are still being watched.
+        finally:
+            done.set()
+    run = Run(seconds, max(stall.result() for stall in stalls), _incarnations(admin) - before)
+    print(f"pool {words[0]}: {run}", file=sys.stderr)  # All runs together take minutes.
+    return run
+
+
+def measure(offline: int, runs: int) -> tuple[int, dict[str, list[Run]]]:
+    """Return the bytes of the saved state, and the runs of each command."""
+    found: dict[str, list[Run]] = {"pool save": [], "pool restore": []}
+    seats = {FEATURE: offline + 1000}
+    with (
+        licraft_servers(3, seats) as pool,
+        Client([pool.urls["alpha"]], pool.admin_token) as admin,
+    ):
+        saved, license_text = _with_offline_seats(admin.saved(), offline), admin.license().text
+        _restart_empty(pool)
+        admin.restore(saved)
+        admin.install_license(license_text)
+        time.sleep(_AFTERMATH_S)  # The setup must not disturb the first run.
+        for number in range(runs):
+            file = pool.folder.with_name(f"saved-{number}.tgz")
+            found["pool save"].append(_measure(pool, admin, "save", file, "--dir", pool.folder))
+            _restart_empty(pool)
+            found["pool restore"].append(_measure(pool, admin, "restore", file, "--now"))
+            wait_until_deployed(pool, seats)
+    return len(saved.state), found
+
+
+def main() -> None:
+    """Measure, print the table, write the JSON."""
+    parser = options_of(__doc__)
+    parser.add_argument("--offline", type=int, default=MAX_KEPT, help="offline seats")
+    parser.add_argument("--runs", type=int, default=3)
+    options = parser.parse_args()
+    size, found = measure(options.offline, options.runs)
+    rows = [
+        [
+            command,
+            f"{statistics.median(run.seconds for run in runs):.1f}",
+            f"{statistics.median(run.stall_ms for run in runs):.0f}",
+            f"{max(run.stall_ms for run in runs):.0f}",
+            str(sum(run.downs for run in runs)),
+        ]
+        for command, runs in found.items()
+    ]
+    what = f"{options.offline:,} offline seats, {size / 1e6:.0f} MB; {options.runs} runs:"
+    heads = ["command", "median s", "median stall ms", "worst stall ms", "servers marked down"]
+    show(options, what, heads, rows, {c: [asdict(run) for run in found[c]] for c in found})
+
+
+if __name__ == "__main__":
+    main()
