@@ -64,9 +64,12 @@ def decode_entry(data: bytes) -> Entry:
     return _decode(Entry, data)
 
 
-def encode_state(state: PoolState) -> bytes:
-    """Write a state in its pool's version; equal states have equal bytes."""
-    return _dump(_plain(PoolState, state, state.version), state.version)
+def encode_state(state: PoolState, to_json: Callable[[Any], bytes] | None = None) -> bytes:
+    """Write a state in its pool's version; equal states have equal bytes.
+
+    `to_json` replaces the standard library's JSON encoder, which is slow on a large state.
+    """
+    return bytes([state.version]) + (to_json or _json)(_plain(PoolState, state, state.version))
 
 
 def decode_state(data: bytes) -> PoolState:
@@ -92,10 +95,6 @@ def _command(command: Command, version: int) -> list[Any]:
 def _read_command(plain: Any, version: int) -> Command:
     kind, body = _list(plain)
     return _read(_KINDS[kind], body, version)
-
-
-def _dump(value: Any, version: int) -> bytes:
-    return bytes([version]) + _json(value)
 
 
 def _json(value: Any) -> bytes:
@@ -144,6 +143,8 @@ def _writer(kind: Any, version: int) -> Callable[[Any], Any] | None:
         if any(_writer(argument, version) for argument in arguments):
             raise TypeError(f"the codec does not write {kind}")
         return None
+    if origin is dict and is_dataclass(arguments[1]):
+        return _rows_writer(arguments[1], version)
     if origin is dict:
         item = _writer(arguments[1], version)
         if item is None:
@@ -170,6 +171,26 @@ def _fields_writer(kind: Any, version: int) -> Callable[[Any], Any]:
         return row
 
     return write_fields
+
+
+def _rows_writer(kind: Any, version: int) -> Callable[[Any], Any]:
+    """A function that turns a map of dataclasses into pairs of a key and a row of fields.
+
+    It works column by column, so that the loop over up to 100,000 rows runs in C.
+    """
+    hints = typing.get_type_hints(kind)
+    columns = [(attrgetter(name), _writer(hints[name], version)) for name in _names(kind, version)]
+
+    def write_rows(value: dict[str, Any]) -> Any:
+        if not value:
+            return ()
+        cells = []
+        for get, write in columns:
+            column = map(get, value.values())
+            cells.append(column if write is None else map(write, column))
+        return list(zip(value, zip(*cells, strict=True), strict=True))
+
+    return write_rows
 
 
 def _plain(kind: Any, value: Any, version: int) -> Any:

@@ -7,6 +7,7 @@ from datetime import datetime
 
 from licraft.clock import iso
 from licraft.core.codec import CodecError
+from licraft.core.copying import copy_of
 from licraft.core.outcomes import Code, Effect
 from licraft.core.rules.pool_clock import LAST_SECOND
 from licraft.core.rules.restoring import is_restorable
@@ -36,9 +37,9 @@ class Backups:
 
     async def save(self) -> SavedPool:
         """Export the state, as of one log index."""
-        state = self._here.state
-        time, saved = iso(min(state.real_time_s, LAST_SECOND)), saved_part(state)
-        return SavedPool(saved.pool, time, await asyncio.to_thread(encode_saved, saved))
+        state = copy_of(self._here.state)  # Only the copy stalls the event loop.
+        text = await asyncio.to_thread(lambda: encode_saved(saved_part(state)))
+        return SavedPool(state.pool, iso(min(state.real_time_s, LAST_SECOND)), text)
 
     async def restore(self, request: SavedPool) -> Problem | None:
         """Restore the saved state of a lost pool; returns None when all of it is committed."""

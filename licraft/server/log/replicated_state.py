@@ -11,6 +11,8 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Any
 
+import msgspec
+
 from licraft.core.apply import apply, voters_after
 from licraft.core.codec import CodecError, TooNew, decode_entry, decode_state, encode_state
 from licraft.core.commands import Command, Entry, MembershipCommand, asked_for
@@ -133,8 +135,12 @@ class ReplicatedState:
         return ""
 
     def snapshot(self) -> bytes:
-        """The state as bytes, equal on every server at the same log index."""
-        return encode_state(self.state)
+        """The state as bytes, equal on every server at the same log index.
+
+        All servers take their snapshots at about the same entry, and stall meanwhile. With the
+        standard library's encoder, a large state could cost them their leases.
+        """
+        return encode_state(self.state, msgspec.json.encode)
 
     def restore(self, index: int, snapshot: bytes) -> None:
         """Replace the state by a snapshot that was taken after log index `index`."""
