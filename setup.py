@@ -21,10 +21,12 @@ HOT = """
     licraft/server/clients/access_rules.py
     licraft/server/clients/admission.py
     licraft/server/clients/answers.py
+    licraft/server/clients/attempt.py
     licraft/server/clients/checkouts.py
     licraft/server/clients/holders.py
     licraft/server/clients/ids.py
     licraft/server/clients/obtaining.py
+    licraft/server/clients/standings.py
     licraft/server/clients/uses.py
     licraft/server/clients/ways.py
     licraft/server/events/denials.py
@@ -38,6 +40,8 @@ HOT = """
     licraft/server/seats/places.py
     licraft/server/seats/record_log.py
     licraft/server/seats/tokens.py
+    licraft/server/seats/wait_queue.py
+    licraft/server/seats/waiters.py
 """
 
 compiled = []

@@ -194,7 +194,7 @@ class _Features:
             in_use.add_metric([name], grants.record.in_use.get(name, 0))
             allocated.add_metric([name], grants.allocation(name))
             queue = grants.queues.get(name)
-            requests = queue.requests if queue else ()
+            requests = queue.waiters if queue else ()
             waiting.add_metric([name], len(requests))
             oldest_s = min((request.began_s for request in requests), default=now)
             longest.add_metric([name], now - oldest_s)

@@ -301,6 +301,10 @@ _OWN = {
     "OfflineView.since": "When the seats were taken along, by the pool's clock",
     "QueuedView.id": "The id of the client; without one, that of its request",
     "QueuedView.priority": "The place that the policy gives it: a lower one is served first",
+    "QueuedView.reason": (
+        "What it waits for: seats, limit, reservation, hours, booking or version"
+    ),
+    "Check.reuses": "shared or lingering if the checkout would use such a seat, else empty",
     "RuleView.text": "What the rule does, in a line",
     "RuleView.idle": "The seats that the reservation keeps, and that are not in use",
     "RuleList.number": "The number of the policy; 0 if none is installed",

@@ -18,7 +18,7 @@ from licraft.core.commands import (
 )
 from licraft.core.kept import KeptFor
 from licraft.core.outcomes import Outcome
-from licraft.core.site_commands import ServeFirst
+from licraft.core.site_commands import OfferSeats, ServeFirst
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +148,7 @@ Event = (
     | PolicyChanged
     | KeptChanged
     | ServeFirst
+    | OfferSeats
 )
 
 

@@ -16,6 +16,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from licraft.core.versions import since
+
 MAX_KEPT = 100_000
 
 ToKeep = tuple[tuple[str, str, int], ...]
@@ -91,6 +93,8 @@ class Booking:
     """When the pool frees the seats, by its clock."""
     index: int = 0
     """The log index at which the pool took the seats; 0 while it is planned."""
+    planned_index: int = field(default=0, metadata=since(4))
+    """The log index at which it was planned or last enlarged: its arrival time in the queue."""
 
     @property
     def held(self) -> bool:

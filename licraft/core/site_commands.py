@@ -14,6 +14,7 @@ from licraft.core.notices import AlertDetails, Receipt
 from licraft.core.policy import PolicyFile
 from licraft.core.state import PoolState
 from licraft.core.versions import since
+from licraft.core.waiting import QuotaTurns
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +129,34 @@ class ServeFirst(Command):
 
     id: str
     who: str
+
+
+@dataclass(frozen=True, slots=True)
+class NoteWaiters(Command):
+    """Note the requests that wait at a server for some quotas; an empty value means none."""
+
+    SINCE: ClassVar[int] = 4
+    BY: ClassVar[str] = "server"
+
+    server: str
+    quotas: tuple[tuple[str, QuotaTurns], ...]
+
+
+@dataclass(frozen=True, slots=True)
+class OfferSeats(Command):
+    """Note the groups for which a server has a shared or lingering seat, or has none any more.
+
+    With `seen`, it is refused if another server has made an offer for one of the groups after that
+    log index. So only one of several servers grants the first seat of a group.
+    """
+
+    SINCE: ClassVar[int] = 4
+    BY: ClassVar[str] = "server"
+
+    server: str
+    offered: tuple[str, ...]
+    withdrawn: tuple[str, ...] = ()
+    seen: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from licraft.core.policy import NO_POLICY, PolicyFile
 from licraft.core.rights import Rights
 from licraft.core.table import AllocationTable
 from licraft.core.versions import since
-from licraft.core.waiting import Waiting
+from licraft.core.waiting import QuotaTurns, Waiting
 
 _UNIX_EPOCH_DAY = date(1970, 1, 1).toordinal()
 
@@ -85,6 +85,10 @@ class ServerState:
     """Whether its disk is slow, as it last reported."""
     penalty: int = field(default=0, metadata=since(4))
     """How much it has flapped recently: see `core.damping`."""
+    quota_turns: dict[str, QuotaTurns] = field(default_factory=dict, metadata=since(4))
+    """Its waiting requests, by the quota that they need."""
+    offers: dict[str, int] = field(default_factory=dict, metadata=since(4))
+    """The groups for which it has a shared or lingering seat, with the log index of each offer."""
 
     @property
     def votes(self) -> bool:

@@ -7,6 +7,16 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+MAX_QUOTAS = 20_000
+MAX_OFFERS = 100_000
+"""The most entries of `ServerState.quota_turns` and `ServerState.offers`; more are ignored."""
+
+QuotaTurns = tuple[tuple[int, tuple[int, ...]], ...]
+"""The requests at one server that need a quota: for each size of request, some of their turns.
+
+`server.seats.quota_claims` says which turns.
+"""
+
 
 @dataclass(slots=True)
 class Waiting:

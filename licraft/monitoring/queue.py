@@ -2,15 +2,35 @@
 
 from __future__ import annotations
 
+from enum import StrEnum
+
 from msgspec import Struct
 
 from licraft.wire import ClientInfo
 
 
-class QueuedView(Struct, omit_defaults=True):
-    """A request that waits for `count` seats; of each feature the one at `place` 1 is next.
+class WaitReason(StrEnum):
+    """What a request in the queue waits for."""
 
-    `id` is the client's, and stays while it waits. A lower `priority` is served first.
+    SEATS = "seats"
+    """Free seats, which go to earlier requests first."""
+    LIMIT = "limit"
+    """Room in a limit of the policy."""
+    RESERVATION = "reservation"
+    """Seats that are not reserved for others."""
+    HOURS = "hours"
+    """The opening hours of the feature."""
+    BOOKING = "booking"
+    """Seats of its job's booking."""
+    VERSION = "version"
+    """Seats that are licensed for the version that it needs."""
+
+
+class QueuedView(Struct, omit_defaults=True):
+    """A request that waits for `count` seats; `place` is its position in the feature's queue.
+
+    `id` is the client's, and stays while it waits. A lower `priority` is served first. `reason` is
+    a `WaitReason`; earlier releases send none.
     """
 
     place: int
@@ -21,6 +41,7 @@ class QueuedView(Struct, omit_defaults=True):
     server: str
     since: str
     priority: int = 100
+    reason: str = ""
 
 
 class QueueList(Struct):

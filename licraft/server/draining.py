@@ -60,7 +60,7 @@ class Draining:
         if self._lease.stopping or not self._lease.draining:
             return
         self._was_away = True
-        self._grants.turn_away(Code.DRAINING)
+        self._grants.waiting.turn_away(Code.DRAINING)
         self._return_unused()
         now = self._here.now()
         if now >= self._transfer_due_s:
@@ -92,7 +92,7 @@ class Draining:
         Checkouts that are left stay on record: this server goes on with them when it is started
         again, or others adopt them.
         """
-        self._grants.turn_away(Code.DRAINING)
+        self._grants.waiting.turn_away(Code.DRAINING)
         await self._transfer_leadership()
         loop = asyncio.get_running_loop()
         began_s = loop.time()

@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from itertools import islice
 
 from licraft.clock import Clock, SystemClock
 from licraft.core.commands import Claim, PreferLeader, RenewLease, ServerDown, Solicit
@@ -24,7 +23,7 @@ from licraft.core.events import (
     ServerCameUp,
 )
 from licraft.core.outcomes import Code
-from licraft.core.site_commands import ServeFirst
+from licraft.core.site_commands import OfferSeats, ServeFirst
 from licraft.core.state import PoolState
 from licraft.errors import DataError
 from licraft.replication.engine import Engine
@@ -57,11 +56,12 @@ from licraft.server.clients.bookings import Bookings
 from licraft.server.clients.checkouts import Checkouts
 from licraft.server.clients.failover import Failover
 from licraft.server.clients.holders import HeartbeatsResult, Holders
-from licraft.server.clients.lines import Lines
 from licraft.server.clients.obtaining import Obtaining
 from licraft.server.clients.offline import OfflineSeats
 from licraft.server.clients.proofs import Proofs
 from licraft.server.clients.remedies import remedy
+from licraft.server.clients.remote_seats import QUESTION as SHARE
+from licraft.server.clients.remote_seats import RemoteSeats
 from licraft.server.clients.returns import QUESTION as RETURNS
 from licraft.server.clients.returns import Returns
 from licraft.server.clients.rights import Rights
@@ -90,7 +90,6 @@ from licraft.server.news import News
 from licraft.server.own_status import OwnStatus
 from licraft.server.pace import Pace
 from licraft.server.seats.borrower import Borrower
-from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.first_moments import FirstMoments
 from licraft.server.seats.former import Former
 from licraft.server.seats.grants import Grants
@@ -99,8 +98,6 @@ from licraft.server.seats.moves import Moves
 from licraft.server.seats.record_log import RecordLog, boot_id
 from licraft.server.seats.reports import Reports
 from licraft.wire import HeartbeatRequest
-
-_QUEUES_AT_ONCE = 200
 
 
 class LicenseServer:
@@ -133,7 +130,6 @@ class LicenseServer:
         self.engine = engine
         self.on_fatal = on_fatal or _raise
         self._more_expire = False
-        self._next_queue = 0
 
         # The log, and whether this server may act.
         self.proposer = proposer = Proposer(name, engine, lambda: replicated.state.version)
@@ -175,29 +171,21 @@ class LicenseServer:
 
         # Its clients.
         self._answers = answers = Answers(name, lease, keeper)
-        self._lines = lines = Lines(replicated, clock)
         self._steps = steps = Steps(here, grants, answers)
         grants.put_back = steps.put_back
         prover = Prover(here, lambda: keeper.vendor_keys)
         self.access_rules = rules = AccessRules(replicated)
         self._rights = rights = Rights(here, grants, rules, answers, prover)
-        self._uses = uses = Uses(name, grants, rules, keeper, clock)
+        self._uses = uses = Uses(here, grants, rules, keeper)
         admission = Admission(replicated, grants, answers, rules, rights, uses, steps)
+        self._returns = returns = Returns(here, grants, reports, uses)
+        self._remote = remote = RemoteSeats(here, lease, grants, moves, answers, uses, returns)
         self._obtaining = obtaining = Obtaining(
-            here, grants, borrower, admission, answers, denials, rules, rights, steps, lines
+            here, grants, borrower, admission, answers, denials, rules, rights, steps, uses, remote
         )
         failover = Failover(
-            name,
-            grants,
-            lease,
-            moves,
-            answers,
-            uses.sharing,
-            steps,
-            admission,
-            obtaining,
+            name, grants, lease, moves, answers, uses.sharing, steps, admission, obtaining, remote
         )
-        self._returns = returns = Returns(here, grants, reports, uses)
         self._proofs = proofs = Proofs(here, grants, returns, uses.sharing, prover)
         self._holders = holders = Holders(
             name, replicated, grants, failover, answers, returns, proofs, rights, uses
@@ -273,10 +261,12 @@ class LicenseServer:
                     AllocationsChanged: borrower.changed,
                     BorrowOpened: borrower.changed,
                     BorrowEnded: borrower.ended,
+                    Moved: uses.moved,
+                    OfferSeats: lambda event: grants.waiting.notify(*event.offered),
                     Solicit: lender.answer,
                     Claim: moves.claimed,
                     LicenseChanged: lambda _: keeper.changed(),
-                    ServeFirst: lambda event: grants.put_first(event.id),
+                    ServeFirst: lambda event: grants.waiting.put_first(event.id),
                     PreferLeader: lambda event: leader.transfer_leadership(event.server),
                 }
             ),
@@ -292,6 +282,7 @@ class LicenseServer:
             self._refresh,
             own.restored,
             borrower.restored,
+            grants.waiting.review_all,
             keeper.changed,
             news.restored,
             pace.wake,
@@ -331,7 +322,7 @@ class LicenseServer:
         self.history = self._history.last
         self._queue = queue = PoolQueue(here, grants, events, changes)
         checks = Checks(
-            here, lease, grants, reports, answers, views, queue, rules, rights, admission
+            here, lease, grants, reports, answers, views, queue, rights, admission, obtaining
         )
         self.check = checks.check
         self.usage = self._usage_log.read
@@ -424,19 +415,16 @@ class LicenseServer:
         if may_grant:
             self.grants.keep_log()
         elif not acts:
-            self.grants.turn_away(Code.NO_QUORUM)
+            self.grants.waiting.turn_away(Code.NO_QUORUM)
         if acts:
-            self.grants.places.note(self.clock.now(), self.state)
+            self.grants.waiting.places.note(self.clock.now(), self.state)
         self._more_expire = self.grants.expire()
         self.settle()
-        self._borrower.note_report()
-        for queue in self._next_queues():
-            self._borrower.tick(queue)
+        self._obtaining.tick()
+        self._borrower.tick()
         if self.lease.may_return():
             self._rights.tick()
             self._proofs.follow()
-        self._lines.tick(grants=may_grant)
-        self._obtaining.tick()
         self._uses.tick(drains=self.lease.draining)
         self._steps.tick()
         self._bookings.tick(leads=status.leads and may_grant)
@@ -456,15 +444,6 @@ class LicenseServer:
         self._earlier_usage.tick(status)
         self._history.tick()
         self.pace.ticked()
-
-    def _next_queues(self) -> list[FeatureQueue]:
-        """The queues of all features; of thousands those with requests, and the others in turn."""
-        queues = self.grants.queues
-        if len(queues) <= _QUEUES_AT_ONCE:
-            return list(queues.values())
-        begin = self._next_queue if self._next_queue < len(queues) else 0
-        self._next_queue = end = begin + _QUEUES_AT_ONCE
-        return self.grants.busy_queues() + list(islice(queues.values(), begin, end))
 
     async def run(self) -> None:
         """Tick until cancelled."""
@@ -499,8 +478,8 @@ class LicenseServer:
         """Answer a question of another server of the pool."""
         if body == QUESTION:
             return self._renewals.answer()
-        if body == QUEUE:
-            return self._queue.answer()
+        if body.startswith(QUEUE):
+            return self._queue.answer(body)
         if body.startswith(POLICY):
             await self.access_rules.expect(body.removeprefix(POLICY))
             return b""
@@ -514,6 +493,8 @@ class LicenseServer:
             return await self._earlier_usage.answer(server, body)
         if body.startswith(RETURNS):
             answer = self._returns.answer(body)
+        elif body.startswith(SHARE):
+            answer = await self._remote.answer(body, self.heartbeat)
         else:
             answer = await self._reports.answer(server, body)
         # It may say that checkouts have ended here: a restart must not bring them back.

@@ -105,7 +105,7 @@ class OwnStatus:
         if leaving and not self._lease.leaving:
             if self._lease.may_grant():
                 self._lender.return_unused()
-            self._grants.turn_away(Code.DRAINING)
+            self._grants.waiting.turn_away(Code.DRAINING)
         self._lease.leave(leaving)
 
     def restored(self) -> None:
@@ -127,7 +127,7 @@ class OwnStatus:
 
     def _end_lease(self) -> None:
         self._lease.went_down()
-        self._grants.turn_away(Code.NO_QUORUM)
+        self._grants.waiting.turn_away(Code.NO_QUORUM)
 
     def _serve_all(self) -> None:
         """Give unused seats to the requests that wait for them, at other servers too."""

@@ -104,4 +104,4 @@ class Pace:
         """Whether this server serves, and nobody waits for seats or to be told of any."""
         if not self._lease.may_grant() or self._events.has_more:
             return False
-        return not self._grants.busy_queues() and not self._leader.any_borrow()
+        return not self._grants.waiting.busy_queues() and not self._leader.any_borrow()

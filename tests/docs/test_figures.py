@@ -15,7 +15,7 @@ from licraft.core import kept
 from licraft.core.rules import membership
 from licraft.licensing import license_file
 from licraft.offline import bodies
-from licraft.server.seats import grants
+from licraft.server.seats import grants, wait_queue
 
 PAGE = Path(__file__).resolve().parents[2] / "docs" / "limits.rst"
 MOST = {
@@ -24,7 +24,8 @@ MOST = {
     "bytes in a license file": wire.MAX_LICENSE_BYTES,
     "seats in a license code": wire.MAX_COUNT,
     "checkouts at one server": grants.MAX_CHECKOUTS,
-    "requests that wait for a feature at one server": grants.MAX_QUEUE,
+    "requests that wait for a feature at one server": wait_queue.MAX_QUEUE,
+    "requests of one user that wait at one server": wait_queue.MAX_PER_USER,
     "connections to one server": ConnectionLimits().connections,
     "seconds that a request can wait for a seat": wire.MAX_WAIT_S,
     "checkouts of one ``Client``": async_client.MAX_SEATS,

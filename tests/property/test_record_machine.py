@@ -28,12 +28,13 @@ from licraft.policies.rule import USUAL_PLACE
 from licraft.server.events.stream import Events
 from licraft.server.log.replicated_state import ReplicatedState
 from licraft.server.seats import record_log
-from licraft.server.seats.feature_queue import Decision, FeatureQueue, QueuedRequest
+from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.former import Fate, Former
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.owners import free_id
 from licraft.server.seats.record_log import RecordLog, SavedRecord
 from licraft.server.seats.token_fields import ClientFields
+from licraft.server.seats.waiters import Standing, Timeouts, Waiter
 from licraft.testing import ManualClock
 
 TTL_S, DRIFT = 20.0, 0.01
@@ -66,7 +67,7 @@ class RecordMachine(RuleBasedStateMachine):
             TTL_S * (1 + DRIFT), dict.fromkeys(FEATURES, SEATS), dict.fromkeys(FEATURES, True)
         )
         self.boot, self.incarnation = 1, 1
-        self.decisions: list[tuple[Request, asyncio.Future[Decision]]] = []
+        self.waiters: list[tuple[Request, Waiter]] = []
         self.grants = self.start()
         self.grants.begin(1, None, 0)
         self.follow()
@@ -146,17 +147,17 @@ class RecordMachine(RuleBasedStateMachine):
 
         request = Request(id, feature, count, client)
 
-        async def enqueue() -> asyncio.Future[Decision]:
-            until_s, now_s = self.now_s + 10.0, self.now_s
-            turn = partial(self.take, request)
-            asked = id, count, client, Reason.REQUEST, until_s, until_s, now_s, False, turn
-            waiting = QueuedRequest(*asked)
-            self.grants.enqueue(self.queue(feature), waiting, USUAL_PLACE, has_waited=False)
-            return waiting.decision
+        async def enqueue() -> Waiter:
+            waiting, until_s = self.grants.waiting, self.now_s + 10.0
+            waiter = waiting.arrive(id, client, Reason.REQUEST)
+            standing = Standing(feature, count, USUAL_PLACE)
+            waiter.review, waiter.set_aside = lambda: standing, partial(self.take, request)
+            assert waiting.enter(waiter, standing, Timeouts(until_s, until_s, until_s))
+            return waiter
 
-        decision = self.loop.run_until_complete(enqueue())
+        waiter = self.loop.run_until_complete(enqueue())
         self.oracle.queue.append(request)
-        self.decisions.append((request, decision))
+        self.waiters.append((request, waiter))
         self.serve(feature)
         self.check_out(other, feature, 1, client)  # Whoever comes now comes later.
 
@@ -165,18 +166,19 @@ class RecordMachine(RuleBasedStateMachine):
         if self.grants.record.get(request.id) is None:
             self.grants.grant(request.feature, request.id, request.count, request.client)
 
-    @precondition(lambda self: any(not request.said for request, _ in self.decisions))
+    @precondition(lambda self: any(not request.said for request, _ in self.waiters))
     @rule(data=st.data())
     def give_up(self, data: st.DataObject) -> None:
         """Somebody does not wait any more."""
-        waiting = [pair for pair in self.decisions if not pair[0].said]
-        request, decision = data.draw(st.sampled_from(waiting))
-        decision.cancel()
+        waiting = [pair for pair in self.waiters if not pair[0].said]
+        request, waiter = data.draw(st.sampled_from(waiting))
+        waiter.decision.cancel()
+        self.grants.waiting.leave(waiter)
         request.said = "gave up"
 
     @rule(code=st.sampled_from([Code.DRAINING, Code.NO_QUORUM]))
     def turn_away(self, code: Code) -> None:
-        self.grants.turn_away(code)
+        self.grants.waiting.turn_away(code)
         for request in self.oracle.queue:
             request.said = request.said or str(code)
         self.oracle.queue.clear()
@@ -364,7 +366,7 @@ class RecordMachine(RuleBasedStateMachine):
         self.log.detach()
         self.boot += end in ("stopped", "reboot")
         self.incarnation += 1 + (end == "other life")
-        self.decisions.clear()
+        self.waiters.clear()
         self.grants = self.start()
         saved = self.grants.recall(self.incarnation - 1)
         boot = f"boot-{self.boot}"
@@ -408,13 +410,13 @@ class RecordMachine(RuleBasedStateMachine):
 
     @invariant()
     def who_waits_is_told(self) -> None:
-        for request, decision in self.decisions:
-            said = ""
+        for request, waiter in self.waiters:
+            said, decision = "", waiter.decision
             if decision.cancelled():
                 said = "gave up"
             elif decision.done():
                 denial = decision.result()
-                said = "granted" if denial is None else str(denial.code)
+                said = "granted" if denial is None else str(denial)
             assert said == request.said
 
     @invariant()

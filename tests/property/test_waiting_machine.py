@@ -13,7 +13,7 @@ from support.profiles import examples
 from support.waiting_clients import Crowd, Waiter
 
 from licraft.core.rules import pool_clock
-from licraft.server.seats import grants
+from licraft.server.seats import wait_queue
 from licraft.server.seats.lender import Lender
 from licraft.testing import InProcessPool
 from licraft.testing.loop import VirtualLoop
@@ -91,7 +91,7 @@ class OrderMachine(RuleBasedStateMachine):
         there = any(
             request.client[0] == f"c-{waiter.name}"
             for name in self.pool.running
-            for request in self.pool.server(name).grants.queue("cad").requests
+            for request in self.pool.server(name).grants.queue("cad").waiters
         )
         return there and self.pool.now() - waiter.there_s > SETTLED_S
 
@@ -151,7 +151,7 @@ TestOrder = OrderMachine.TestCase
 TestOrder.settings = examples(0.2, steps=25)
 
 MUTANTS = [
-    Mutant("places do not count", {(grants, "turn"): lambda place, index: index}, first_seed=4),
+    Mutant("places do not count", {(wait_queue, "turn"): lambda place, index: index}, first_seed=4),
     Mutant(
         "a server does not know the past after a restart",
         {(pool_clock, "note_moment"): lambda state: None},

@@ -20,7 +20,7 @@ def names(count: int = FEATURES) -> list[str]:
 
 async def test_a_tick_looks_at_some_of_the_features_and_soon_at_all(monkeypatch):
     looked_at = []
-    tick = Borrower.tick
+    tick = Borrower._see_to
     async with InProcessPool(1) as pool:
         await pool.install(dict.fromkeys(names(), 1))
         for name in names():
@@ -32,7 +32,7 @@ async def test_a_tick_looks_at_some_of_the_features_and_soon_at_all(monkeypatch)
             looked_at.append(queue.feature)
             tick(self, queue)
 
-        monkeypatch.setattr(Borrower, "tick", noted)
+        monkeypatch.setattr(Borrower, "_see_to", noted)
         server = pool.server("alpha")
         for _ in range(3):
             before = len(looked_at)

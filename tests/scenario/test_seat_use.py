@@ -119,11 +119,13 @@ async def test_a_shared_seat_lasts_for_both_when_its_server_is_killed(pool):
         assert isinstance(await ask(pool, server, "bob"), Authorization)
 
 
-async def test_a_shared_seat_moves_with_both_programs(pool):
+async def test_a_shared_seat_moves_with_both_programs_when_its_server_is_drained(pool):
     async with pool:
         await pool.install({"cad": 1}, options=SHARED)
         old, new = pool.running[:2]
         first, second = await ask(pool, old, id="one"), await ask(pool, old, id="two")
+        await pool.server(old).drain(old, on=True)
+        await pool.advance(0.5)
         tokens = []
         for token in (second.token, first.token):
             while (result := (await pool.heartbeat(new, token))[0]).status == "pending":

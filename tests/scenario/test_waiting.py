@@ -49,9 +49,9 @@ class Queue:
         servers = [self.pool.server(name) for name in self.pool.running]
         return any(
             request.id == str(len(self.served))
-            and request.deadline_s > server.clock.now() + SLICE_S / 2
+            and request.timeouts.deadline_s > server.clock.now() + SLICE_S / 2
             for server in servers
-            for request in server.grants.queue("cad").requests
+            for request in server.grants.queue("cad").waiters
         )
 
     async def free(self, server: str, tokens: list[str]):

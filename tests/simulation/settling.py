@@ -150,7 +150,7 @@ class Settling:
     def _busy(self) -> bool:
         """Whether seats are still asked for, given, or retired."""
         return any(pool.pending or pool.over for pool in self._table().values()) or any(
-            queue.borrow or queue.set_aside or queue.requests
+            queue.borrow or queue.set_aside or queue.waiters
             for name in self.pool.names
             for queue in self.pool.server(name).grants.queues.values()
         )

@@ -50,7 +50,13 @@ def plan_booking(state: PoolState, command: PlanBooking, events: list[Event]) ->
     state.bookings[command.job] = Booking(
         dict(command.features), command.client, command.from_s, command.lasts_s, until_s
     )
+    _note_planned(state, state.bookings[command.job])
     return DONE
+
+
+def _note_planned(state: PoolState, booking: Booking) -> None:
+    if state.version >= 4:
+        booking.planned_index = state.index
 
 
 @applies(KeepBooking)
@@ -104,6 +110,8 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
         return refused(Code.NO_SEATS)
     if is_full(state, server, len(coming)):
         return refused(Code.OVERLOADED)
+    if not booking.held and any(n > booking.features.get(f, 0) for f, n in features.items()):
+        _note_planned(state, booking)
     booking.features = features
     until_s = booking.until_s if command.until_s is None else command.until_s
     booking.lasts_s += until_s - booking.until_s

@@ -130,7 +130,7 @@ def _fits(state: PoolState, part: PoolState) -> bool:
 def _rebooked(state: PoolState, booking: Booking) -> Booking:
     """Copy a booking, with an index of this pool's log."""
     index = state.index if booking.held else 0
-    return replace(booking, features=dict(booking.features), index=index)
+    return replace(booking, features=dict(booking.features), index=index, planned_index=0)
 
 
 def _drop_unknown_servers(state: PoolState, seats: FeatureSeats) -> None:

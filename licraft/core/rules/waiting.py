@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from licraft.core.events import Event
-from licraft.core.outcomes import DONE, Outcome
+from licraft.core.outcomes import DONE, NO_EFFECT, Code, Outcome, refused
 from licraft.core.rules.registry import applies
-from licraft.core.site_commands import ServeFirst
+from licraft.core.site_commands import NoteWaiters, OfferSeats, ServeFirst
 from licraft.core.state import PoolState
+from licraft.core.waiting import MAX_OFFERS, MAX_QUOTAS
 
 _EACH_S = 1
 _MOMENTS = 500
@@ -41,4 +42,36 @@ def serve_first(state: PoolState, command: ServeFirst, events: list[Event]) -> O
     if len(first) > _FIRST:
         del first[next(iter(first))]
     events.append(command)
+    return DONE
+
+
+@applies(NoteWaiters)
+def note_waiters(state: PoolState, command: NoteWaiters, events: list[Event]) -> Outcome:
+    """Replace a server's waiting requests for some quotas."""
+    server = state.servers.get(command.server)
+    if server is None:
+        return NO_EFFECT
+    for quota, turns in command.quotas:
+        server.quota_turns.pop(quota, None)
+        if turns and len(server.quota_turns) < MAX_QUOTAS:
+            server.quota_turns[quota] = turns
+    return DONE
+
+
+@applies(OfferSeats)
+def offer_seats(state: PoolState, command: OfferSeats, events: list[Event]) -> Outcome:
+    """Add and remove offers of a server, unless another server was first."""
+    server, seen = state.servers.get(command.server), command.seen
+    if server is None:
+        return NO_EFFECT
+    others = [other.offers for other in state.servers.values() if other is not server]
+    if seen is not None and any(o.get(g, 0) > seen for o in others for g in command.offered):
+        return refused(Code.NO_SEATS)
+    for group in command.withdrawn:
+        server.offers.pop(group, None)
+    for group in command.offered:
+        if group in server.offers or len(server.offers) < MAX_OFFERS:
+            server.offers[group] = state.index
+    if command.offered:
+        events.append(command)
     return DONE

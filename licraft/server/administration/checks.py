@@ -7,6 +7,7 @@ from difflib import get_close_matches
 from itertools import islice
 
 from licraft.clock import iso
+from licraft.core.commands import Reason
 from licraft.core.kept import KeptFor
 from licraft.core.outcomes import Code
 from licraft.core.state import ServerStatus
@@ -14,19 +15,20 @@ from licraft.core.table import FeatureSeats
 from licraft.monitoring.check import Check
 from licraft.server.administration.queue import PoolQueue
 from licraft.server.administration.views import Views
-from licraft.server.clients.access_rules import AccessRules
 from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.obtaining import Obtaining
 from licraft.server.clients.problems import feature_problem
 from licraft.server.clients.remedies import remedy
 from licraft.server.clients.rights import Rights
+from licraft.server.clients.ways import Does, Way
 from licraft.server.log.here import Here
 from licraft.server.log.server_lease import ServerLease
 from licraft.server.seats.grants import Grants
-from licraft.server.seats.places import turn
 from licraft.server.seats.questions import Unused
 from licraft.server.seats.reports import Reports
 from licraft.server.seats.token_fields import fields_of
+from licraft.server.seats.waiters import Waiter
 from licraft.wire import AuthorizationList, CheckoutRequest, ClientInfo, Problem
 
 MAX_HOLDERS = 100
@@ -50,9 +52,9 @@ class Checks:
         answers: Answers,
         views: Views,
         queue: PoolQueue,
-        rules: AccessRules,
         rights: Rights,
         admission: Admission,
+        obtaining: Obtaining,
     ) -> None:
         self._here = here
         self._lease = lease
@@ -61,7 +63,8 @@ class Checks:
         self._answers = answers
         self._views = views
         self._queue = queue
-        self._rules = rules
+        self._standings = obtaining.standings
+        self._remote = obtaining.remote
         self._rights = rights
         self._admission = admission
 
@@ -92,21 +95,24 @@ class Checks:
         way = self._admission.admit(request, fields_of(client))
         if isinstance(way, Problem):
             return _refused(request, way)
-        demand, old = way.demand, way.checkout
-        if demand is not None:
-            refusal = self._rights.refusal(request, demand, old)
-            if refusal is not None:
-                return _refused(request, refusal)
+        way = await self._remote.find(request, fields_of(client), way)
         if not way.takes:
-            # Its seats are in use already: another program has them, or they linger for this one.
-            in_use = sum(self._grants.in_use(name).get(feature, 0) for name in state.servers)
-            return Check(feature, count, True, count, 0, in_use=in_use, in_service=seats.deployed)
+            return self._reuses(request, way, seats)
+        waiter = self._grants.waiting.arrive("", fields_of(client), Reason.REQUEST)
+        demand, refusal = way.demand, None
+        is_blocked = self._standings.room(waiter, request, way).blocker is not None
+        if demand is not None and is_blocked:
+            refusal = self._rights.refusal(request, demand, way.checkout)
+        if refusal is not None and refusal.code != Code.NO_SEATS:
+            return _refused(request, refusal)
         others = await self._settled(seats, count)
         state = self._here.state
         seats = state.table.features.get(feature, seats)
-        unused = self._obtainable(request, seats, others)
+        unused = self._obtainable(waiter, request, seats, others)
         if demand is not None:
-            unused = self._rights.room(request, demand, unused)
+            unused = self._rights.room(
+                request, demand, min(unused, count - 1) if is_blocked else unused
+            )
         if self._borrows(seats, count) and not self._commits():
             detail = f"{self._here.name} hears no majority of the pool, and cannot borrow seats"
             return self._answers.elsewhere(Code.NO_QUORUM, detail)
@@ -122,21 +128,33 @@ class Checks:
                 in_use=in_use,
                 in_service=seats.deployed,
             )
-        denied = self._answers.denied(Code.NO_SEATS, seats, count, in_use, waiting)
+        denied = refusal or self._answers.denied(Code.NO_SEATS, seats, count, in_use, waiting)
         left = seats.deployed - in_use
-        if left >= count and (kept := self._kept(seats, left, waiting)):
+        if refusal is None and left >= count and (kept := self._kept(seats, left, waiting)):
             denied = feature_problem(
                 409, Code.NO_SEATS, feature, kept, in_use=denied.in_use, deployed=denied.deployed
             )
         check = _refused(request, denied)
         check.unused, check.waiting = unused, waiting
-        check.in_use, check.in_service = in_use, seats.deployed
-        own_turn = turn(self._rules.place(feature, client), state.index + 1)
+        if refusal is None:
+            check.in_use, check.in_service = in_use, seats.deployed
+        own_turn, _, _ = self._standings.order(waiter, request)
         check.place = await self._queue.place(feature, own_turn)
         check.usual = self._queue.usual_s(feature)
         holders = await self._views.authorizations(feature, None, None, limit=MAX_HOLDERS)
         if isinstance(holders, AuthorizationList):
             check.holders = holders.authorizations
+        return check
+
+    def _reuses(self, request: CheckoutRequest, way: Way, seats: FeatureSeats) -> Check:
+        """The check of a request whose seats are in use already: shared, or lingering for it."""
+        feature, count = request.feature, request.count
+        refusal = way.demand and self._rights.refusal(request, way.demand, way.checkout)
+        if refusal:
+            return _refused(request, refusal)
+        in_use = sum(self._grants.in_use(name).get(feature, 0) for name in self._here.state.servers)
+        check = Check(feature, count, True, count, 0, in_use=in_use, in_service=seats.deployed)
+        check.reuses = "shared" if way.does is Does.SHARES else "lingering"
         return check
 
     async def _settled(self, seats: FeatureSeats, count: int) -> dict[str, Unused]:
@@ -192,14 +210,17 @@ class Checks:
         return Unused(in_use, max(0, min(unused, seats.lendable(name))), 0)
 
     def _obtainable(
-        self, request: CheckoutRequest, seats: FeatureSeats, others: dict[str, Unused]
+        self,
+        waiter: Waiter,
+        request: CheckoutRequest,
+        seats: FeatureSeats,
+        others: dict[str, Unused],
     ) -> int:
         """The most seats that this server could grant now, borrowed ones among them."""
         queue = self._grants.queue(seats.feature)
         own = self._grants.grantable(queue)
-        if queue.requests:
-            asked = seats.feature, request.count, request.client
-            return own if self._rules.may_overtake(*asked) else 0
+        if queue.ready:
+            return 0 if self._standings.is_short(waiter, request) else own
         if seats.over:
             return 0
         if not self._commits():
@@ -213,7 +234,7 @@ class Checks:
     def _borrows(self, seats: FeatureSeats, count: int) -> bool:
         """Whether other servers would be asked for seats for such a request."""
         queue = self._grants.queue(seats.feature)
-        if queue.requests or seats.over or not self._grants.grantable(queue) < count:
+        if queue.ready or seats.over or not self._grants.grantable(queue) < count:
             return False
         elsewhere = seats.deployed - seats.allocations.get(self._here.name, 0)
         return count <= seats.deployed and min(elsewhere, seats.room(self._here.name)) > 0

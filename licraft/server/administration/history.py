@@ -131,7 +131,7 @@ class UseHistory:
         """The seats that requests wait for: here, and by the borrows of all servers."""
         queue = self._grants.queues.get(seats.feature)
         borrows = sum(borrow.need for borrow in seats.pending.values())
-        return max(borrows, queue.waiting if queue else 0)
+        return max(borrows, queue.wanted if queue else 0)
 
 
 def _longer(numbers: array[int] | None, more: array[int] | list[int], most: int) -> array[int]:

@@ -16,19 +16,22 @@ from licraft.core.outcomes import Code
 from licraft.errors import PeerUnreachable
 from licraft.monitoring.client_names import name_of, shown
 from licraft.monitoring.events import EventKind
-from licraft.monitoring.queue import QueuedView, QueueList
+from licraft.monitoring.queue import QueuedView, QueueList, WaitReason
 from licraft.server.administration.changes import Changes
 from licraft.server.events.stream import Events
 from licraft.server.events.turnover import Turnover
 from licraft.server.log.here import Here
-from licraft.server.seats.feature_queue import FeatureQueue, QueuedRequest
+from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.places import parts
 from licraft.server.seats.token_fields import ClientFields
+from licraft.server.seats.waiters import Waiter
 from licraft.wire import Problem
 
 QUESTION = b"queue?"
 """Asks a server for the requests that wait there."""
+_WITH_REASONS = QUESTION + b"reasons"
+_REASONS_SINCE = 4
 MOST = 1000
 _ANSWER_S = 0.4
 _FRESH_S = 1.0
@@ -40,7 +43,10 @@ _AT_ONCE = 500
 
 
 class Queued(msgspec.Struct, array_like=True, gc=False):
-    """A request as servers tell it to each other; `who` is the id that its client has sent."""
+    """A request as servers tell it to each other; `who` is the id that its client has sent.
+
+    Earlier releases send no `reason`.
+    """
 
     feature: str
     turn: int
@@ -49,6 +55,7 @@ class Queued(msgspec.Struct, array_like=True, gc=False):
     count: int
     client: ClientFields
     server: str
+    reason: str = WaitReason.SEATS.value
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -117,28 +124,32 @@ class PoolQueue:
         self._asked_s = float("-inf")  # The order is another one now.
         return problem
 
-    def announce(self, feature: str, request: QueuedRequest) -> None:
-        """Tell watchers that a request waits, and at which place."""
-        task = asyncio.get_running_loop().create_task(self._announce(feature, request))
+    def announce(self, request: Waiter) -> None:
+        """Tell watchers that a request waits, at which place, and why."""
+        task = asyncio.get_running_loop().create_task(self._announce(request))
         self._announcing.add(task)
         task.add_done_callback(self._announcing.discard)
 
-    async def _announce(self, feature: str, request: QueuedRequest) -> None:
+    async def _announce(self, request: Waiter) -> None:
+        feature = request.standing.feature
         place = await self.place(feature, request.turn)
-        if request.decision.done():
+        if request.line is None or request.decision.done():
             return
         self._events.tell(
             EventKind.WAITING,
             feature=feature,
             count=request.count,
             client=shown(request.client),
-            seconds=request.deadline_s - request.began_s,
+            seconds=request.timeouts.deadline_s - request.began_s,
+            reason=request.wait_reason.value,
             place=place,
         )
 
-    def answer(self) -> bytes:
+    def answer(self, question: bytes) -> bytes:
         """The requests that wait at this server."""
-        return _encode(self._own())
+        if question == _WITH_REASONS:
+            return _encode(self._own())
+        return _encode([msgspec.structs.astuple(one)[:-1] for one in self._own()])
 
     def _own(self) -> list[Queued]:
         ahead_s = self._here.clock.wall() - self._here.now()
@@ -151,8 +162,9 @@ class PoolQueue:
                 request.count,
                 request.client,
                 self._here.name,
+                request.wait_reason.value,
             )
-            for queue in self._grants.queues.values()
+            for queue in self._grants.waiting.busy_queues()
             for request in _waiting(queue)
         ]
 
@@ -178,22 +190,23 @@ class PoolQueue:
         known = self._here.state.servers.get(server)
         if known is None or known.knows < _SINCE:
             return None
+        question = _WITH_REASONS if known.knows >= _REASONS_SINCE else QUESTION
         try:
-            return _decode(await self._here.engine.ask(server, QUESTION, _ANSWER_S))
+            return _decode(await self._here.engine.ask(server, question, _ANSWER_S))
         except (PeerUnreachable, msgspec.MsgspecError):
             return None
 
 
-def _waiting(queue: FeatureQueue) -> list[QueuedRequest]:
-    """The requests of a queue, without the kept place of a program that has asked anew.
+def _waiting(queue: FeatureQueue) -> list[Waiter]:
+    """The requests of a queue, without the kept place of a program that has asked again.
 
     A request without an `id` cannot take up its place again, and gets a second one.
     """
-    found = [request for request in queue.requests if not queue.is_over(request)]
-    if not queue.kept:
-        return found
-    asking = {(r.client[1:], r.count) for r in found if not r.decision.done()}
-    return [r for r in found if not (r.decision.done() and (r.client[1:], r.count) in asking)]
+    kept = {waiter for waiter in queue.overdue if waiter.decision.done()}
+    if not kept:
+        return list(queue.waiters)
+    asking = {(r.client[1:], r.count) for r in queue.waiters if not r.decision.done()}
+    return [r for r in queue.waiters if r not in kept or (r.client[1:], r.count) not in asking]
 
 
 def _view(one: Queued, place: int) -> QueuedView:
@@ -207,4 +220,5 @@ def _view(one: Queued, place: int) -> QueuedView:
         one.server,
         iso(one.began_s),
         priority,
+        one.reason,
     )

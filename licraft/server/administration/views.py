@@ -209,7 +209,7 @@ class Views:
             free=seats.free,
             in_use=used,
             commuters=seats.commuters,
-            waiting=len(queue.requests) if queue else 0,
+            waiting=len(queue.waiters) if queue else 0,
             denied=queue.denied if queue else 0,
             starts=_day(seats.starts),
             expires=_day(last_day),

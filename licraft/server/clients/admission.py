@@ -85,9 +85,12 @@ class Admission:
         counts = state.rights.policy or len(seats.versions) > 1 or request.nonce
         if is_plain and not instead_of and not counts:
             return PLAIN
+        share_group = ""
         if not is_plain and shares:
-            shared = self._uses.sharing.seat(request)
-            if shared is not None:
+            sharing = self._uses.sharing
+            names = sharing.names(feature, request.client)
+            share_group = sharing.group(feature, request.count, names)
+            if (shared := sharing.seat(share_group, names, request.version)) is not None:
                 return Way(Does.SHARES, shared)
         old = None
         if instead_of:
@@ -97,9 +100,14 @@ class Admission:
         fits = old is not None and old.feature == feature and old.count >= request.count
         takes = not fits or bool(seats.over)
         demand = self._rights.demand(request, taken=counted) if counts else None
-        if demand is not None:
-            return Way(Does.COUNTS, old, demand, takes)
-        return TAKES if takes else Way(Does.REPLACES, old)
+        may_linger = takes and shares and not (is_plain or instead_of or seats.over)
+        linger_group = self._uses.lingering.group(feature, request.client) if may_linger else ""
+        groups = tuple(group for group in (share_group, linger_group) if group)
+        if takes and demand is None and not groups:
+            return TAKES
+        does = Does.COUNTS if demand is not None else Does.TAKES if takes else Does.REPLACES
+        offers = tuple(offer for group in groups for offer in self._uses.offers.elsewhere(group))
+        return Way(does, old, demand, takes, groups, offers, share_group)
 
     def _given_up(self, token: str) -> Checkout | None:
         """The checkout of a token if its seats are free without it; None if others need them."""
@@ -123,5 +131,5 @@ class Admission:
         if code is Code.NO_SEATS and seats.status is not CodeStatus.VALID:
             return self._answers.unlicensed(seats, None) or Problem(409, code, "")
         used = sum(self._grants.in_use(name).get(feature, 0) for name in state.servers)
-        waiting = len(self._grants.queue(feature).requests)
+        waiting = len(self._grants.queue(feature).waiters)
         return self._answers.denied(code, seats, request.count, used, waiting)

@@ -4,7 +4,7 @@ They are checked out as always, with all rules of the policy. Then those checkou
 server for the pool itself, in one command. `steps` gives them to the steps of the job.
 
 A booking that begins later is only noted until then. At its time the server that leads takes its
-seats, before all others who wait.
+seats. It waits for them like a request that arrived when the booking was made.
 """
 
 from __future__ import annotations
@@ -146,25 +146,24 @@ class Bookings:
         wish: CheckoutsRequest,
         client: ClientFields,
         lasts_s: int,
-        *,
-        planned: bool = False,
+        planned_index: int = 0,
     ) -> Outcome | Problem:
         """Check out seats of all features, and have the pool keep them."""
+        planned = planned_index > 0
 
         def command(checkouts: ToKeep) -> Command:
             return KeepBooking(self._here.name, job, checkouts, client, lasts_s, planned)
 
-        return await self._take(wish, command, first=planned)
+        return await self._take(wish, command, planned_index)
 
     async def _take(
         self,
         wish: CheckoutsRequest,
         command: Callable[[ToKeep], Command],
-        *,
-        first: bool = False,
+        since: int = 0,
     ) -> Outcome | Problem:
         """Check out seats of all features, and have them leave this server by a command."""
-        _, answer = await self._several.book(wish, first=first)
+        _, answer = await self._several.book(wish, since)
         if isinstance(answer, Problem):
             return answer
         checkouts = tuple((a.id, a.feature, a.count) for a in answer.authorizations)
@@ -339,7 +338,8 @@ class Bookings:
         while True:
             left_s = max(1, booking.until_s - self._state.time_s)
             wish = CheckoutsRequest(booking.features, float(left_s), client=client)
-            await self._keep(job, wish, booking.client, booking.lasts_s, planned=True)
+            since = booking.planned_index or 1  # Earlier releases, and backups, have none.
+            await self._keep(job, wish, booking.client, booking.lasts_s, since)
             await asyncio.sleep(_AGAIN_S)
 
     # -- looking ----------------------------------------------------------------------------

@@ -13,22 +13,25 @@ import msgspec
 from msgspec import UNSET
 
 from licraft.core.kept import is_step
+from licraft.core.outcomes import Code
 from licraft.monitoring.client_names import shown_info
 from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.attempt import Got, Wish
 from licraft.server.clients.holders import CheckinResult
 from licraft.server.clients.ids import Ids, as_sent, is_made, listed_id
-from licraft.server.clients.obtaining import Got, Obtaining, Wish
+from licraft.server.clients.obtaining import Obtaining
 from licraft.server.clients.proofs import Proofs
 from licraft.server.clients.uses import Uses
 from licraft.server.clients.ways import PLAIN, Does, Way
 from licraft.server.events.denials import Denials
+from licraft.server.log.publisher import publishes
 from licraft.server.log.replicated_state import ReplicatedState
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.former import Fate
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.owners import held
-from licraft.server.seats.token_fields import ClientFields, fields_of
+from licraft.server.seats.token_fields import fields_of
 from licraft.wire import Authorization, CheckinRequest, CheckoutRequest, Problem
 
 CheckoutResult = tuple[int, Authorization | Problem]
@@ -95,7 +98,7 @@ class Checkouts:
         returns = bool(instead_of) and self._has_had(request, instead_of)
         way = self._admission.admit(request, client, sent, False, instead_of, shares, returns)
         is_plain = way is PLAIN
-        if is_plain or (isinstance(way, Way) and way.does is Does.TAKES):
+        if is_plain or (isinstance(way, Way) and self._takes_at_once(way)):
             queue = grants.queue(request.feature)
             details = () if is_plain else self._admission.details(request)
             granted = grants.try_grant(queue, id, request.count, client, details)
@@ -103,7 +106,9 @@ class Checkouts:
                 self._borrower.consider(queue)
                 if is_plain:
                     return 201, self._answers.granted(granted, self._replicated.state.ttl_s)
-                return 201, self._told(Got(request, granted, Does.TAKES), client, shares)
+                if shares:
+                    self._uses.sharing.begin(granted, request.client)
+                return 201, self._told(Got(request, granted, Does.TAKES))
         elif isinstance(way, Problem) and not (way.opens and request.wait):
             return self._refused(request, way)
         request = msgspec.structs.replace(request, id=id)
@@ -116,6 +121,11 @@ class Checkouts:
             returns=returns,
         )
         return self._obtain_one(wish)
+
+    def _takes_at_once(self, way: Way) -> bool:
+        """Whether a request needs nothing but unused seats, and no other server has to know."""
+        must_offer = bool(way.share_group) and publishes(self._replicated.state)
+        return way.does is Does.TAKES and not (way.offers or must_offer)
 
     def _has_had(self, request: CheckoutRequest, token: str) -> bool:
         """Whether these are seats that a client has by this token, or has lost."""
@@ -164,9 +174,9 @@ class Checkouts:
         if isinstance(got, tuple):
             return self._refused(*got)
         status = 200 if all(each.does is Does.REPEATS for each in got) else 201
-        return status, [self._told(each, wish.client, wish.shares) for each in got]
+        return status, [self._told(each) for each in got]
 
-    def _told(self, got: Got, client: ClientFields, shares: bool) -> Authorization:
+    def _told(self, got: Got) -> Authorization:
         """The answer to a request that has got its checkout."""
         state, checkout, request = self._replicated.state, got.checkout, got.request
         answer = self._answers.granted(checkout, state.ttl_s)
@@ -175,15 +185,18 @@ class Checkouts:
         if state.policy.number:
             after_s = self._uses.idling.after(checkout.feature, request.client)
             answer.idle_after = UNSET if after_s is None else after_s
-        sharing = self._uses.sharing
-        if got.does is Does.SHARES:
-            answer.token = sharing.join(checkout, client)
-        elif shares and got.does is not Does.REPEATS:
-            sharing.begin(checkout, request.client)
+        answer.server = got.server or answer.server
         return answer
 
     def _refused(self, request: CheckoutRequest, problem: Problem) -> tuple[int, Problem]:
         """The answer to a request that gets no seats."""
+        missing = self._uses.sharing.missing(request.feature, request.client)
+        if missing and problem.code == Code.NO_SEATS:
+            hint = f"; this program cannot share a seat, because it sends no {' or '.join(missing)}"
+            summary = problem.summary and problem.summary + hint
+            problem = msgspec.structs.replace(
+                problem, detail=problem.detail + hint, summary=summary
+            )
         self._denials.refused(as_sent(request), problem)
         contact = self._replicated.state.contact(request.feature)
         if contact and problem.status in (403, 404, 409):

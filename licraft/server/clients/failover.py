@@ -3,7 +3,7 @@
 A client whose server does not answer sends its heartbeat to the next one. `Failover.heartbeat`
 finds out from the token which server has the checkout.
 
-* If that server is up, it hands the checkout over.
+* If that server is up, it hands the checkout over. A shared one stays, and is renewed there.
 * If it is down, this server adopts the checkout, once the client has confirmed that it is valid.
 * If it was reclaimed, the checkout is gone: the heartbeat becomes a request for new seats.
 
@@ -23,9 +23,12 @@ from licraft.core.state import ServerState, ServerStatus
 from licraft.errors import ProposalError
 from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
-from licraft.server.clients.obtaining import Obtaining, Wish
+from licraft.server.clients.attempt import Wish
+from licraft.server.clients.obtaining import Obtaining
+from licraft.server.clients.remote_seats import RemoteSeats
 from licraft.server.clients.sharing import Sharing
 from licraft.server.clients.steps import Steps
+from licraft.server.clients.ways import Does
 from licraft.server.log.server_lease import ServerLease
 from licraft.server.seats.former import Fate
 from licraft.server.seats.grants import Grants
@@ -51,6 +54,7 @@ class Failover:
         steps: Steps,
         admission: Admission,
         obtaining: Obtaining,
+        remote: RemoteSeats,
     ) -> None:
         self._server = server
         self._grants = grants
@@ -61,9 +65,10 @@ class Failover:
         self._steps = steps
         self._admission = admission
         self._obtaining = obtaining
+        self._remote = remote
 
     def heartbeat(
-        self, token: str, confirm: Mapping[str, int]
+        self, token: str, confirm: Mapping[str, int], idle_s: float = 0.0
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Answer for the checkout of one token that is not on record.
 
@@ -85,7 +90,7 @@ class Failover:
         recovers = self._lease.recovering_s() and not self._grants.has_gone(fields.id)
         holder = self._holder(fields)
         if holder is not None and holder.acts and not recovers:
-            return self._claim(fields, holder.name)
+            return self._at_holder(fields, token, idle_s, holder.name)
         if self._fate(fields) is Fate.OVER:
             return HeartbeatResult(fields.id, "lost", code=Code.REMOVED)
         if not self._whereabouts(fields):
@@ -124,6 +129,32 @@ class Failover:
         """The other server that has a checkout; None if it is this one, or has left the pool."""
         at = self._whereabouts(fields)
         return None if at == self._server else self._grants.state.servers.get(at)
+
+    def _at_holder(
+        self, fields: TokenFields, token: str, idle_s: float, holder: str
+    ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
+        """Answer for a checkout at a server that is up."""
+        if self._remote.forwards(fields.feature, holder):
+            return self._forward(fields, token, idle_s, holder)
+        return self._claim(fields, holder)
+
+    async def _forward(
+        self, fields: TokenFields, token: str, idle_s: float, holder: str
+    ) -> HeartbeatResult:
+        """Have a shared checkout renewed where it is; claim it if that fails."""
+        result = await self._remote.renew(holder, token, idle_s)
+        if result is not None:
+            return result
+        now_at = self._holder(fields)
+        if now_at is None or now_at.name != holder or not now_at.acts:
+            return self._pending(fields)
+        claimed = self._claim(fields, holder)
+        return claimed if isinstance(claimed, HeartbeatResult) else await claimed
+
+    async def merge(self, checkout: Checkout, token: str, ttl_s: float) -> HeartbeatResult:
+        """Answer for a duplicate seat of a group, which was just renewed for `ttl_s`."""
+        merged = await self._remote.merge(checkout, token)
+        return merged or HeartbeatResult(checkout.id, "renewed", ttl_s)
 
     def _claim(
         self, fields: TokenFields, holder: str
@@ -218,7 +249,7 @@ class Failover:
             fields.count,
             version=newest if fields.needs == "" else fields.needs,
             id=id,
-            client=fields.info,
+            client=self._sharing.info(fields),
         )
         # If the old checkout may have been given back, the policy decides as for a new one.
         returns = self._fate(fields) is not Fate.UNKNOWN
@@ -238,9 +269,12 @@ class Failover:
         self, fields: TokenFields, request: CheckoutRequest, returns: bool
     ) -> HeartbeatResult:
         """Get new seats for a heartbeat."""
-        reason = Reason.FAILOVER
-        wish = Wish([request], fields.client, 0.0, reason, shares=False, returns=returns)
+        wish = Wish([request], fields.client, 0.0, Reason.FAILOVER, returns=returns)
         got = await self._obtaining.obtain_all(wish)
+        if isinstance(got, list) and got[0].does is Does.SHARES:
+            shared, server = got[0].checkout, got[0].server or self._server
+            ttl_s = self._grants.state.ttl_s
+            return HeartbeatResult(shared.id, "converted", ttl_s, shared.token, server)
         known = self._own(fields)
         if known is not None:  # The same heartbeat, sent twice, may have got new seats meanwhile.
             return self._known(fields, known)

@@ -84,18 +84,26 @@ class Holders:
         grants = self._grants
         find, renew, ttl_s = grants.record.find, grants.renew, self._replicated.state.ttl_s
         ended = self._uses.idling.end(request) if request.idle else {}
+        sharing = self._uses.sharing
+        has_shared = bool(sharing.users)
+        result: HeartbeatResult | Awaitable[HeartbeatResult]
         for token in request.tokens:
             checkout = find(token)
             if ended and token in ended:
                 results.append(ended[token])
                 continue
-            if checkout is None and self._uses.sharing.users:
-                checkout = self._uses.sharing.find(token)
-            if checkout is not None:
+            if checkout is None and has_shared:
+                checkout = sharing.find(token)
+            if checkout is None:
+                idle = request.idle or ()
+                idle_s = idle[len(results)] if len(results) < len(idle) else 0.0
+                result = self._failover.heartbeat(token, request.confirm or {}, idle_s)
+            else:
                 renew(checkout)
-                results.append(HeartbeatResult(checkout.id, "renewed", ttl_s))
-                continue
-            result = self._failover.heartbeat(token, request.confirm or {})
+                if not (has_shared and sharing.preferred(checkout)):
+                    results.append(HeartbeatResult(checkout.id, "renewed", ttl_s))
+                    continue
+                result = self._failover.merge(checkout, token, ttl_s)
             if not isinstance(result, HeartbeatResult):
                 result = asyncio.ensure_future(result)
                 waiting.append(result)

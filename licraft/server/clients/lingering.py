@@ -2,7 +2,7 @@
 
 So a batch that runs one command after the other does not lose its place between two of them. The
 policy names the clients and the time, or the vendor's license does (`linger`). The seats stay on
-this server's record, under another id; a program that asks another server does not find them.
+this server's record under another id, and are offered to the other servers (see `remote_seats`).
 """
 
 from __future__ import annotations
@@ -15,50 +15,63 @@ from licraft.server.clients.access_rules import AccessRules
 from licraft.server.license.license_keeper import LicenseKeeper
 from licraft.server.license.terms import seconds
 from licraft.server.seats.grants import Grants
+from licraft.server.seats.offers import Offers, group_name
 from licraft.server.seats.token_fields import ClientFields
 from licraft.server.seats.tokens import fields_in
+from licraft.wire import ClientInfo
 
 OPTION = "linger"
 _RENEWED_S = 1.0
-
-_Whose = tuple[str, str, str]
-"""The feature, and the common part of all names of the user and of the machine."""
 
 
 class Lingering:
     """The seats of one server that nobody uses, and that are kept for somebody."""
 
     def __init__(
-        self, grants: Grants, rules: AccessRules, keeper: LicenseKeeper, clock: Clock
+        self,
+        grants: Grants,
+        rules: AccessRules,
+        keeper: LicenseKeeper,
+        offers: Offers,
+        clock: Clock,
     ) -> None:
         self._keeper = keeper
         self._grants = grants
         self._rules = rules
+        self._offers = offers
         self._clock = clock
-        self._until: dict[str, float] = {}
-        self._kept: dict[_Whose, list[str]] = {}
+        self._kept: dict[str, tuple[float, str]] = {}
+        """When each lingering checkout ends, and its group."""
         self._renewed_s = 0.0
+
+    def group(self, feature: str, client: ClientInfo | None) -> str:
+        """The group for which a client's seats linger; empty if they do not."""
+        if client is None or not self._time_s(feature, client):
+            return ""
+        return _group(feature, client.user, client.host)
 
     def keep(self, checkout: Checkout) -> bool:
         """Keep the seats of a checkout that ends, if the policy says so."""
         fields = fields_in(checkout.token)
-        rule = self._rules.rule("linger", checkout.feature, fields.info)
-        _, options = self._keeper.terms.get(checkout.feature, (None, {}))
-        time_s = max(rule.time_s if rule else 0.0, seconds(options, OPTION))
-        if not time_s or not (fields.info.user or fields.info.host):
+        if not self._time_s(checkout.feature, fields.info):
             return False
         id = LINGERING + checkout.id
-        self._grants.replace(checkout, id, checkout.count, fields.client, fields.details)
-        self._until[id] = self._clock.now() + time_s
-        self._kept.setdefault(_whose(checkout.feature, checkout.client), []).append(id)
+        self.note(self._grants.replace(checkout, id, checkout.count, fields.client, fields.details))
         return True
+
+    def note(self, checkout: Checkout) -> None:
+        """Begin the time of a lingering checkout that is on record."""
+        client = fields_in(checkout.token).info
+        group = _group(checkout.feature, client.user, client.host)
+        self._kept[checkout.id] = self._clock.now() + self._time_s(checkout.feature, client), group
+        self._offers.add(group, checkout.id)
 
     def find(self, feature: str, count: int, client: ClientFields) -> Checkout | None:
         """Seats that are kept for a client, to be replaced by its checkout."""
-        if not self._until:
+        if not self._kept:
             return None
         _, user, host, _, _ = client
-        for id in self._kept.get(_whose(feature, client), ()):
+        for id in self._offers.ids(_group(feature, user, host)):
             checkout = self._grants.record.get(id)
             if checkout is None or checkout.count < count:
                 continue
@@ -69,24 +82,26 @@ class Lingering:
     def tick(self, *, drains: bool) -> None:
         """Free the seats whose time is over, or all if this server `drains`."""
         now = self._clock.now()
-        if not self._until or (now < self._renewed_s + _RENEWED_S and not drains):
+        if not self._kept or (now < self._renewed_s + _RENEWED_S and not drains):
             return
         self._renewed_s = now
-        for id, until_s in list(self._until.items()):
+        for id, (until_s, group) in list(self._kept.items()):
             checkout = self._grants.record.get(id)
             if checkout is not None and now < until_s and not drains:
                 self._grants.renew(checkout)
                 continue
-            del self._until[id]
+            del self._kept[id]
+            self._offers.discard(group, id)
             if checkout is not None:
                 self._grants.checkin(id)
-        self._kept = {
-            whose: left
-            for whose, ids in self._kept.items()
-            if (left := [id for id in ids if id in self._until])
-        }
+
+    def _time_s(self, feature: str, client: ClientInfo) -> float:
+        if not (client.user or client.host):
+            return 0.0
+        rule = self._rules.rule("linger", feature, client)
+        _, options = self._keeper.terms.get(feature, (None, {}))
+        return max(rule.time_s if rule else 0.0, seconds(options, OPTION))
 
 
-def _whose(feature: str, client: ClientFields) -> _Whose:
-    _, user, host, _, _ = client
-    return feature, *common_part(user, host)
+def _group(feature: str, user: str, host: str) -> str:
+    return group_name(OPTION, feature, *common_part(user, host))

@@ -1,139 +1,46 @@
 """Gets the seats of one or several features, all or none, with the rights that they need.
 
-A request that waits holds neither a seat nor a right. `Obtaining.obtain_all` begins anew after each
-wait, so it always decides by the license, the policy and the counts of that moment.
+A request that waits holds neither a seat nor a right. `Obtaining.obtain_all` starts over after each
+wait and before each denial, so it always decides by the state of that moment.
 """
 
 from __future__ import annotations
 
 import asyncio
-import random
-from collections import Counter
-from collections.abc import Sequence
 from contextvars import copy_context
-from dataclasses import dataclass
 from functools import partial
 
-from msgspec import structs
-
-from licraft.core.commands import Reason
 from licraft.core.outcomes import Code, Effect
-from licraft.core.record import Checkout
+from licraft.monitoring.queue import WaitReason
 from licraft.server.clients.access_rules import AccessRules
 from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.attempt import Attempt, Got, Refused, Wish
 from licraft.server.clients.ids import as_sent
-from licraft.server.clients.lines import Lines
+from licraft.server.clients.problems import feature_problem
+from licraft.server.clients.remote_seats import RemoteSeats
 from licraft.server.clients.rights import Rights
+from licraft.server.clients.standings import Standings, Ways
 from licraft.server.clients.steps import Steps
+from licraft.server.clients.uses import Uses
 from licraft.server.clients.ways import Does, Way
 from licraft.server.events.denials import Denials
 from licraft.server.log.here import Here
+from licraft.server.log.publisher import Publisher
 from licraft.server.seats.borrower import Borrower
-from licraft.server.seats.feature_queue import SEARCH_S, QueuedRequest
-from licraft.server.seats.grants import MAX_CHECKOUTS, Grants
-from licraft.server.seats.owners import is_named
-from licraft.server.seats.token_fields import ClientFields, Details
-from licraft.wire import SLICE_S, CheckoutRequest, Problem
+from licraft.server.seats.grants import Grants
+from licraft.server.seats.waiters import Standing
+from licraft.wire import CheckoutRequest, Problem
 
-_PAUSE_S, _MAX_PAUSE_S = 0.05, 1.0
 _AGAIN_S = 0.05
-_ANEW = (Code.NO_QUORUM, Code.EXCLUDED)
-"""The denials in a queue after which a wish begins anew, and finds the reason."""
 _UNCOUNTED_S = 4.0
 """How long to wait until every server has counted its earlier checkouts."""
-_STEP_S = 0.5
-"""How long the seats of the step before this one may take to come back to their booking."""
+_NO_ROOM = (Code.NO_SEATS, Code.LIMIT_REACHED)
+_NO_SEATS = (WaitReason.SEATS, WaitReason.BOOKING, WaitReason.VERSION)
+"""The reasons for which a wait ends with `no_seats`."""
 
-
-@dataclass(frozen=True, slots=True)
-class Wish:
-    """Requests for seats that one client wants together, each with the id of its checkout.
-
-    They wait for up to `wait_s`, at the `place` of the policy unless there is one. `instead_of`,
-    `shares` and `returns` are as in `Admission.admit`.
-    """
-
-    parts: Sequence[CheckoutRequest]
-    client: ClientFields
-    wait_s: float
-    reason: Reason = Reason.REQUEST
-    place: int | None = None
-    instead_of: str = ""
-    shares: bool = True
-    returns: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Got:
-    """The checkout of a request, and the way in which the request has got it."""
-
-    request: CheckoutRequest
-    checkout: Checkout
-    does: Does
-
-
-Refused = tuple[CheckoutRequest, Problem]
-"""The request that gets no seats, and the reason."""
-_Ways = list[tuple[CheckoutRequest, Way]]
-
-
-class _Attempt:
-    """The times of a wish at this server, and the seats that are set aside for it."""
-
-    def __init__(self, grants: Grants, now: float, wait_s: float, patience_s: float) -> None:
-        self.began_s = now
-        self.until_s = now + wait_s
-        self.step_until_s = now + max(wait_s, _STEP_S)
-        self.patient_until_s = now + patience_s
-        self.has_waited = False
-        self.ids: list[str] = []
-        """The ids of the checkouts, whose rights are kept until seats are granted or waited for."""
-        self.counted: set[str] = set()
-        """Those of them for which a right was taken."""
-        self.lent: set[str] = set()
-        """Those of them that have got their seats from a booking."""
-        self.uncounted_s: float | None = None
-        """Since when no right is given, because some servers have not counted theirs."""
-        self.turns = 0
-        self._grants = grants
-        self._incarnation = 0
-        self._aside: Counter[str] = Counter()
-
-    def until(self, way: Way) -> float:
-        """Until when a request waits for room."""
-        return self.step_until_s if way.does is Does.BOOKED else self.until_s
-
-    def set_aside(self, requests: Sequence[CheckoutRequest]) -> None:
-        """Set the seats of requests aside, which are there."""
-        self._incarnation = self._grants.incarnation
-        for request in requests:
-            self._grants.queue(request.feature).set_aside += request.count
-            self._aside[request.feature] += request.count
-
-    def has(self, request: CheckoutRequest) -> bool:
-        """Whether seats are aside for a request. A new start of the server has none."""
-        same = self._incarnation == self._grants.incarnation
-        return same and self._aside[request.feature] >= request.count
-
-    def take(
-        self, request: CheckoutRequest, client: ClientFields, details: Details, waited_s: float
-    ) -> Checkout:
-        """Grant a request the seats that are aside for it."""
-        self._aside[request.feature] -= request.count
-        queue, id = self._grants.queue(request.feature), request.id or ""
-        return self._grants.grant_aside(queue, id, request.count, client, details, waited_s)
-
-    def put_back(self) -> None:
-        """Have others get the seats that are still aside."""
-        aside, self._aside = self._aside, Counter()
-        if self._incarnation != self._grants.incarnation:
-            return
-        for feature, count in aside.items():
-            if count:
-                queue = self._grants.queue(feature)
-                queue.set_aside -= count
-                self._grants.serve(queue)
+_Result = list[Got] | Refused | None
+"""The checkouts of all requests, or one that is refused; None says to start over."""
 
 
 class Obtaining:
@@ -150,10 +57,12 @@ class Obtaining:
         rules: AccessRules,
         rights: Rights,
         steps: Steps,
-        lines: Lines,
+        uses: Uses,
+        remote: RemoteSeats,
     ) -> None:
         self._here = here
         self._grants = grants
+        self._waiting = grants.waiting
         self._borrower = borrower
         self._admission = admission
         self._answers = answers
@@ -161,136 +70,170 @@ class Obtaining:
         self._rules = rules
         self._rights = rights
         self._steps = steps
-        self._lines = lines
+        self._uses = uses
+        self.remote = remote
+        self.standings = Standings(here, grants, admission, answers, rules, steps, uses)
+        self._publishers = Publisher(here, grants.waiting.claims), Publisher(here, uses.offers)
         self._decisions = rules.decisions
+
+    def tick(self) -> None:
+        """Review waiting requests, and tell the other servers of them and of seats to share."""
+        if self._rules.decisions != self._decisions:
+            self._decisions = self._rules.decisions
+            self._waiting.review_all()
+        self._waiting.tick()
+        for publisher in self._publishers:
+            publisher.tick(self._grants.incarnation)
 
     async def obtain_all(self, wish: Wish) -> list[Got] | Refused:
         """Return the checkouts of all requests, or one that is refused."""
-        lease_s = self._grants.state.lease_s
-        patience_s = lease_s / 2 if wish.reason is Reason.FAILOVER else SEARCH_S
-        attempt = _Attempt(self._grants, self._here.now(), wish.wait_s, patience_s)
-        done = None
-        while done is None:
-            try:
-                done = await self._try(wish, attempt)
-            finally:
-                attempt.put_back()
-                self._rights.settled(attempt.ids)
-                attempt.ids = []
-            if not isinstance(done, list):
-                for id in attempt.lent:
-                    self._grants.checkin(id)
-            attempt.counted, attempt.lent = set(), set()
+        attempt = self._begin(wish)
+        waiter, done = attempt.waiter, None
+        try:
+            while done is None:
+                done = await self._try_once(attempt)
+                if isinstance(done, tuple) and done[1].code in _NO_ROOM and not attempt.is_last:
+                    attempt.is_last, done = True, None
+        finally:
+            if isinstance(done, tuple):
+                self._waiting.keep_place(waiter)
+            else:
+                self._waiting.leave(waiter)
+            if waiter.standing.feature:
+                self._grants.serve(self._grants.queue(waiter.standing.feature))
+        if isinstance(done, tuple) and done[1].code == Code.NO_SEATS:
+            self._grants.queue(done[0].feature).denied += 1
         return done
 
-    async def _try(self, wish: Wish, attempt: _Attempt) -> list[Got] | Refused | None:
-        """Obtain all seats, or wait for something that lacks; None says to begin anew."""
-        ways = self._ways(wish)
+    def _begin(self, wish: Wish) -> Attempt:
+        """Find the place of a wish: the one that it had before, here or elsewhere, or a new one."""
+        id, seats = wish.parts[0].id or "", {part.feature: part.count for part in wish.parts}
+        now = self._here.now()
+        waited = [self._denials.waits(as_sent(part)) for part in wish.parts if part.waited]
+        waiter = self._waiting.resume(id, wish.client, seats) or self._waiting.arrive(
+            id, wish.client, wish.reason, max(waited, default=0.0), wish.since
+        )
+        attempt = Attempt(wish, waiter, self._grants, now)
+        # A rule for an address needs the context of the request.
+        context = copy_context()
+        waiter.review = partial(context.run, self.standings.review, attempt)
+        waiter.set_aside = partial(context.run, self._set_aside, attempt)
+        return attempt
+
+    async def _try_once(self, attempt: Attempt) -> _Result:
+        """Make one try, and give back all that it has obtained unless it succeeds."""
+        done = None
+        try:
+            done = await self._try(attempt)
+        finally:
+            attempt.put_back()
+            self._rights.settled(attempt.ids)
+            for group in attempt.groups:
+                self._uses.offers.settle(group)
+            if not isinstance(done, list):
+                self.remote.leave([got.checkout.token for got in attempt.joined.values()])
+        if not isinstance(done, list):
+            for id in attempt.lent:
+                self._grants.checkin(id)
+        attempt.ids, attempt.joined = [], {}
+        attempt.counted, attempt.lent, attempt.groups = set(), set(), set()
+        return done
+
+    async def _try(self, attempt: Attempt) -> _Result:
+        """Obtain all seats, or wait for something that is missing."""
+        ways, now = self.standings.ways(attempt), self._here.now()
         if isinstance(ways, tuple):
-            if not self._may_open(attempt, ways):
+            standing = self.standings.review(attempt)
+            if standing is None or now >= attempt.timeouts.deadline_s:
                 return ways
-            await self._wait_until_open(wish, attempt, ways[0])
-            return None
+            return await self._wait(attempt, ways[0], standing)
         attempt.ids = [request.id or "" for request, _ in ways]
         self._rights.begin(attempt.ids)
-        for request, way in ways:
-            if (lack := self._lack(request, way)) is None:
-                continue
-            if self._here.now() < attempt.until(way):
-                await self._wait_for_room(wish, attempt, request, way)
-                return None
-            if way.demand is None:
-                return request, lack
-            # Others may have ended rights that this server has not heard of: the log knows.
-            if (done := await self._commit(wish, attempt, request, way)) is not True:
-                return (request, done) if isinstance(done, Problem) else None
+        if now >= attempt.timeouts.deadline_s:
+            for request, way in ways:
+                if (done := await self._pass_quotas(attempt, request, way)) is not True:
+                    return (request, done) if isinstance(done, Problem) else None
         needed = [request for request, way in ways if way.takes]
-        if (lacking := self._lacking(needed)) is not None:
-            refusal = await self._wait_for_seats(wish, attempt, needed, lacking)
-            if refusal is not None:
-                return lacking, refusal
-            if not all(map(attempt.has, needed)):
+        standing = self.standings.standing(attempt, ways)
+        is_short = any(self.standings.is_short(attempt.waiter, request) for request in needed)
+        if standing is not None and (standing.blocker is not None or is_short):
+            request = next(each for each, _ in ways if each.feature == standing.feature)
+            if (refused := await self._wait(attempt, request, standing)) is not None:
+                return refused
+            if not needed or not all(map(attempt.has, needed)):
                 return None
         else:
+            if not attempt.is_last:
+                self._waiting.lift(attempt.waiter)
             attempt.set_aside(needed)
-        for request, way in ways:
-            if (done := await self._commit(wish, attempt, request, way)) is not True:
+        # Sharing a seat elsewhere comes last, because it takes another message to undo.
+        for request, way in sorted(ways, key=lambda each: each[1].does is Does.JOINS):
+            if (done := await self._commit(attempt, request, way)) is not True:
                 return (request, done) if isinstance(done, Problem) else None
-        return self._take(wish, attempt)
+        return self._take(attempt)
 
-    def _ways(self, wish: Wish) -> _Ways | Refused:
-        """How each request gets its seats, or the first that is refused."""
-        first = wish.parts[0]
-        if (refusal := self._answers.refusal()) is not None:
-            return first, refusal
-        if len(self._grants.record) >= MAX_CHECKOUTS:
-            return first, self._admission.denial(Code.OVERLOADED, first)
-        found = []
-        for part in wish.parts:
-            request = self._with_id(part, wish.client)
-            way = self._admission.admit(
-                request,
-                wish.client,
-                request.id or "",
-                counted=True,
-                instead_of=wish.instead_of,
-                shares=wish.shares,
-                returns=wish.returns,
-            )
-            if isinstance(way, Problem):
-                return request, way
-            found.append((request, way))
-        return found
+    # -- waiting ----------------------------------------------------------------------------
 
-    def _with_id(self, request: CheckoutRequest, client: ClientFields) -> CheckoutRequest:
-        """Give a request the id that its checkout would get now."""
-        id, job, feature = request.id or "", request.booking, request.feature
-        if job and self._steps.has_booked(job, feature):
-            id = self._steps.id_for(job, id)
-        if not is_named(client):
-            id = self._grants.id_for(id, feature, request.count, client)
-        return request if id == request.id else structs.replace(request, id=id)
+    async def _wait(
+        self, attempt: Attempt, request: CheckoutRequest, standing: Standing
+    ) -> Refused | None:
+        """Wait in the queue. Unless a denial is returned, seats may be aside for the wish then."""
+        wish, waiter, now = attempt.wish, attempt.waiter, self._here.now()
+        queue = self._grants.queue(request.feature)
+        waits = now < attempt.timeouts.deadline_s
+        if attempt.is_last or (not (waits or wish.is_failover) and self._is_hopeless(standing)):
+            return request, self._admission.denial(Code.NO_SEATS, request)
+        is_new = waiter.began_s >= attempt.began_s and not attempt.has_waited
+        if not self._waiting.enter(waiter, standing, attempt.timeouts):
+            return request, self._admission.denial(Code.OVERLOADED, request)
+        if is_new and waits:
+            for part in wish.parts:
+                self._denials.waits(as_sent(part))
+            self._grants.announce(waiter)
+        elif not (is_new or attempt.has_waited) and standing.reason in _NO_SEATS:
+            queue.denied = max(0, queue.denied - 1)  # That was only the end of a slice.
+        attempt.has_waited = True
+        decision = waiter.decision
+        self._grants.serve(queue)
+        self._borrower.consider(queue, wish.reason)
+        denial = await decision
+        if denial is None or denial is Code.NO_QUORUM:
+            return None
+        request = next(part for part in wish.parts if part.feature == waiter.standing.feature)
+        return request, self._admission.denial(denial, request)
 
-    # -- closed hours -----------------------------------------------------------------------
+    def _is_hopeless(self, standing: Standing) -> bool:
+        """Whether a request that does not wait would be behind others for which no seats exist."""
+        return standing.blocker is None and self._grants.queue(standing.feature).is_hopeless()
 
-    def _may_open(self, attempt: _Attempt, refused: Refused) -> bool:
-        """Whether a wish waits for the end of a refusal."""
-        return bool(refused[1].opens) and self._here.now() < attempt.until_s
+    def _set_aside(self, attempt: Attempt) -> None:
+        """Set the seats of all requests aside, or none, when the turn of a wish has come."""
+        ways = self.standings.ways(attempt)
+        needed = [] if isinstance(ways, tuple) else [each for each, way in ways if way.takes]
+        if not any(self.standings.is_short(attempt.waiter, request) for request in needed):
+            attempt.set_aside(needed)
 
-    def _is_closed(self, wish: Wish) -> bool:
-        """Whether the policy refuses a wish now."""
-        refusals = (self._rules.refusal(part.feature, part.client) for part in wish.parts)
-        return not wish.returns and any(refusals)
+    # -- quotas -----------------------------------------------------------------------------
 
-    async def _wait_until_open(
-        self, wish: Wish, attempt: _Attempt, request: CheckoutRequest
-    ) -> None:
-        """Wait until the policy lets a wish in, or its time is over.
-
-        Each has a line of its own: when the feature opens, all of them ask for its seats.
-        """
-        self._note_wait(wish, attempt)
-        turn = self._place(wish, request), attempt.began_s
-
-        def is_open() -> bool:
-            return not self._is_closed(wish)
-
-        if not await self._lines.wait(attempt, turn, attempt.until_s, is_open):
-            attempt.until_s = self._here.now()
-
-    def tick(self) -> None:
-        """Have wishes leave the queues for seats that the policy refuses by now.
-
-        Others behind them need not wait for them.
-        """
-        if self._rules.decisions == self._decisions:
-            return
-        self._decisions = self._rules.decisions
-        for queue in self._grants.busy_queues():
-            self._grants.deny(queue, lambda request: request.is_closed(), Code.EXCLUDED)
-            self._grants.serve(queue)
-
-    # -- counts and bookings ----------------------------------------------------------------
+    async def _pass_quotas(
+        self, attempt: Attempt, request: CheckoutRequest, way: Way
+    ) -> Problem | bool:
+        """Decide on the quotas of a request whose deadline has passed; False says to start over."""
+        room = self.standings.room(attempt.waiter, request, way)
+        if room.blocker is None:
+            return True
+        lack = self._lack(request, way)
+        is_under_way = lack is None or way.does is Does.BOOKED
+        if is_under_way and self._here.now() < attempt.timeouts.blocked_s and not attempt.is_last:
+            return True
+        if lack is None:
+            summary = "the seats that are left for this request go to earlier ones that wait"
+            return feature_problem(409, Code.NO_SEATS, request.feature, summary)
+        is_informed = attempt.has_waited or attempt.is_last or way.demand is None
+        if is_informed or self.standings.is_contested(attempt.waiter, request, room):
+            return lack
+        # Others may have ended rights that this server has not heard of: the log knows.
+        return await self._count(attempt, request, way)
 
     def _lack(self, request: CheckoutRequest, way: Way) -> Problem | None:
         """The refusal by a full count or booking; None if there is room for a request."""
@@ -299,29 +242,25 @@ class Obtaining:
         demand, old = way.demand, way.checkout
         return None if demand is None else self._rights.refusal(request, demand, old)
 
-    async def _wait_for_room(
-        self, wish: Wish, attempt: _Attempt, request: CheckoutRequest, way: Way
-    ) -> None:
-        """Wait until there may be room for a request, or its time is over."""
-        self._note_wait(wish, attempt)
-        demand = way.demand
-        kind = request.feature, (demand.keys, demand.version) if demand else request.booking
+    # -- committing -------------------------------------------------------------------------
 
-        def has_room() -> bool:
-            ways = self._ways(wish)
-            return isinstance(ways, tuple) or not any(self._lack(*each) for each in ways)
+    async def _commit(self, attempt: Attempt, request: CheckoutRequest, way: Way) -> Problem | bool:
+        """Get all that a request needs from other servers and the log; False says to start over."""
+        if way.does is Does.JOINS:
+            return await self.remote.use(attempt, request, way.offers)
+        if way.share_group:
+            attempt.groups.add(way.share_group)
+            self._uses.offers.expect(way.share_group)
+            if (is_first := await self.remote.offer(attempt, way.share_group)) is not True:
+                return is_first
+        return await self._count(attempt, request, way)
 
-        turn = self._place(wish, request), attempt.began_s
-        if not await self._lines.wait(kind, turn, attempt.until(way), has_room):
-            attempt.until_s = attempt.step_until_s = self._here.now()
-
-    async def _commit(
-        self, wish: Wish, attempt: _Attempt, request: CheckoutRequest, way: Way
-    ) -> Problem | bool:
-        """Get the right or the booked seats that a request needs; False says to begin anew."""
-        id, feature, count = request.id or "", request.feature, request.count
+    async def _count(self, attempt: Attempt, request: CheckoutRequest, way: Way) -> Problem | bool:
+        """Get the right or the booked seats that a request needs; False says to start over."""
+        id, client = request.id or "", attempt.wish.client
         if way.does is Does.BOOKED:
-            effect, has = await self._steps.lend(id, feature, count, wish.client), attempt.lent
+            effect = await self._steps.lend(id, request.feature, request.count, client)
+            has = attempt.lent
         elif way.demand is None or id in attempt.counted:
             return True
         else:
@@ -341,117 +280,49 @@ class Obtaining:
             await asyncio.sleep(_AGAIN_S)
             return False
         attempt.uncounted_s = None
-        if now >= attempt.until(way):
+        timeouts = attempt.timeouts
+        if now >= (timeouts.blocked_s if way.does is Does.BOOKED else timeouts.deadline_s):
             detail = "this server was asked at a bad moment"
             return self._lack(request, way) or self._answers.elsewhere(Code.NO_QUORUM, detail)
         return False
 
-    # -- seats ------------------------------------------------------------------------------
+    # -- granting ---------------------------------------------------------------------------
 
-    def _lacking(self, requests: Sequence[CheckoutRequest]) -> CheckoutRequest | None:
-        """The first request that would not be granted at once."""
-        for request in requests:
-            feature, count = request.feature, request.count
-            queue = self._grants.queue(feature)
-            if count > self._grants.grantable(queue):
-                return request
-            if queue.requests and not self._rules.may_overtake(feature, count, request.client):
-                return request
-        return None
-
-    def _set_aside(
-        self, attempt: _Attempt, needed: Sequence[CheckoutRequest], first: CheckoutRequest
-    ) -> None:
-        """Set the seats of all requests aside, or none, when the `first` one has its turn."""
-        if self._lacking([request for request in needed if request is not first]) is None:
-            attempt.set_aside(needed)
-
-    async def _wait_for_seats(
-        self,
-        wish: Wish,
-        attempt: _Attempt,
-        needed: Sequence[CheckoutRequest],
-        lacking: CheckoutRequest,
-    ) -> Problem | None:
-        """Wait in the queue of one feature, and set all seats aside when its turn comes.
-
-        Returns why there are none; without a reason and seats, the wish begins anew.
-        """
-        seats = self._grants.state.table.features[lacking.feature]
-        queue, waits = self._grants.queue(lacking.feature), self._here.now() < attempt.until_s
-        is_hopeless = wish.reason is Reason.REQUEST and queue.is_hopeless(waits=waits)
-        if lacking.count > seats.deployed or is_hopeless:
-            queue.denied += 1
-            return self._admission.denial(Code.NO_SEATS, lacking)
-        is_slice = not attempt.has_waited
-        waited_s = self._note_wait(wish, attempt)
-        if waited_s and is_slice:
-            queue.goes_on()
-        waiting = QueuedRequest(
-            lacking.id or "",
-            lacking.count,
-            wish.client,
-            wish.reason,
-            deadline_s=attempt.until_s,
-            patience_s=max(attempt.until_s, attempt.patient_until_s),
-            began_s=attempt.began_s,
-            comes_back=wish.wait_s >= SLICE_S,
-            set_aside=partial(self._set_aside, attempt, needed, lacking),
-            is_closed=partial(copy_context().run, self._is_closed, wish),
-        )
-        place = self._place(wish, lacking)
-        self._grants.enqueue(queue, waiting, place, has_waited=waited_s > 0)
-        self._borrower.consider(queue, wish.reason)
-        denial = await waiting.decision
-        if denial is not None and denial.code not in _ANEW:
-            return self._admission.denial(denial.code, lacking)
-        if denial is None and not attempt.has(lacking):
-            # Two such wishes at two servers would else fetch each other's seats to and fro.
-            await asyncio.sleep(random.uniform(0, min(_PAUSE_S * attempt.turns, _MAX_PAUSE_S)))
-            attempt.turns += 1
-        return None
-
-    def _note_wait(self, wish: Wish, attempt: _Attempt) -> float:
-        """Take note that a wish waits; returns for how long it has done so, here and elsewhere."""
-        if not attempt.has_waited:
-            attempt.has_waited = True
-            waits = [as_sent(part) for part in wish.parts if part.wait or part.waited]
-            before_s = max(map(self._denials.waits, waits), default=0.0)
-            attempt.began_s -= before_s
-            return before_s
-        return self._here.now() - attempt.began_s
-
-    def _place(self, wish: Wish, request: CheckoutRequest) -> int:
-        """The place in a queue or line: the policy's, unless the wish has its own."""
-        if wish.place is not None:
-            return wish.place
-        return self._rules.place(request.feature, request.client)
-
-    def _take(self, wish: Wish, attempt: _Attempt) -> list[Got] | Refused | None:
+    def _take(self, attempt: Attempt) -> _Result:
         """Grant all requests, if nothing has changed since their seats were set aside."""
-        ways = self._ways(wish)
+        ways: Ways | Refused = self.standings.ways(attempt)
         if isinstance(ways, tuple):
-            return None if self._may_open(attempt, ways) else ways
+            return None if ways[1].opens else ways
         if not all(_is_ready(attempt, *each) for each in ways):
             return None
-        return [self._grant(wish, attempt, request, way) for request, way in ways]
+        return [self._grant(attempt, request, way) for request, way in ways]
 
-    def _grant(self, wish: Wish, attempt: _Attempt, request: CheckoutRequest, way: Way) -> Got:
-        checkout, does, id = way.checkout, way.does, request.id or ""
-        details = self._admission.details(request)
+    def _grant(self, attempt: Attempt, request: CheckoutRequest, way: Way) -> Got:
+        wish, checkout, does, id = attempt.wish, way.checkout, way.does, request.id or ""
+        if does is Does.JOINS:
+            return attempt.joined[request.feature]
+        details, sharing = self._admission.details(request), self._uses.sharing
         if checkout is None or way.takes:
-            waited_s = self._here.now() - attempt.began_s if attempt.has_waited else 0.0
-            checkout = attempt.take(request, wish.client, details, waited_s)
+            waited_s = self._here.now() - attempt.waiter.began_s if attempt.has_waited else 0.0
+            checkout = attempt.take(request, details, waited_s)
         elif does is Does.REPLACES:
             checkout = self._grants.replace(checkout, id, request.count, wish.client, details)
+        elif does is Does.SHARES:
+            return Got(request, sharing.join(checkout, wish.client, details), does)
         else:
             self._grants.renew(checkout)
             return Got(request, checkout, Does.BOOKED if checkout.id in attempt.lent else does)
+        if wish.shares:
+            # Other programs may still have tokens of a checkout that comes back.
+            sharing.begin(checkout, request.client, known=not wish.is_failover)
         self._borrower.consider(self._grants.queue(request.feature), wish.reason)
         return Got(request, checkout, does)
 
 
-def _is_ready(attempt: _Attempt, request: CheckoutRequest, way: Way) -> bool:
+def _is_ready(attempt: Attempt, request: CheckoutRequest, way: Way) -> bool:
     """Whether a request may be granted: it needs no commit, and has the seats that it takes."""
     needs_commit = way.demand is not None or way.does is Does.BOOKED
-    return not needs_commit and (attempt.has(request) or not way.takes)
+    needs_others = bool(way.offers) and way.does is Does.JOINS
+    needs_offer = bool(way.share_group) and way.share_group not in attempt.groups
+    is_complete = not (needs_commit or needs_others or needs_offer)
+    return is_complete and (attempt.has(request) or not way.takes)

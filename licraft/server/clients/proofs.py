@@ -27,6 +27,7 @@ from licraft.server.clients.sharing import Sharing
 from licraft.server.license.proof import Prover, Sold
 from licraft.server.log.here import Here
 from licraft.server.seats.grants import Grants
+from licraft.server.seats.token_fields import TokenFields
 from licraft.wire import (
     Authorization,
     CheckoutRequest,
@@ -180,16 +181,29 @@ class Proofs:
         seats: list[tuple[str, str, int, float]] = []
         asked: list[tuple[str, str]] = []
         for token, row in zip(request.tokens, answer.results, strict=True):
-            held = self._grants.record.get(row.id) if row.ttl is not None else None
-            if held is None or row.ttl is None:
+            if row.ttl is None:
                 continue
-            self._remember(held, nonce)
-            if self._uncounted(request, row) is not None:
-                self._note(held, nonce)
+            held: Checkout | TokenFields | None
+            if (held := self._grants.record.get(row.id)) is not None:
+                self._remember(held, nonce)
+                if self._uncounted(request, row) is not None:
+                    self._note(held, nonce)
+            elif (held := self._shared_elsewhere(request, token, row)) is None:
+                continue
             before = self._grants.mint.open(token) if row.status == "converted" else None
             seats.append((held.id, held.feature, held.count, row.ttl))
             asked.append((before.id if before is not None else row.id, row.status))
         answer.proof = self._prover.proof(nonce, seats, asked)
+
+    def _shared_elsewhere(
+        self, request: HeartbeatRequest, token: str, row: HeartbeatResult
+    ) -> TokenFields | None:
+        """The shared checkout that another server has renewed, if it may be proved."""
+        fields = self._grants.mint.open(row.token or token)
+        if fields is None or not self._sharing.shares(fields.feature):
+            return None
+        is_new = row.status == "converted" and self._sold(request, fields.feature).limited
+        return None if is_new and not self._state.rights.held.get(row.id, _NONE).proved else fields
 
     # -- counting ---------------------------------------------------------------------------
 

@@ -21,6 +21,7 @@ from licraft.server.seats.grants import Grants
 from licraft.server.seats.owners import held, whereabouts
 from licraft.server.seats.reports import Reports
 from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.tokens import fields_in
 
 QUESTION = b"checkin:"
 """Asks another server to end the checkouts of the tokens that follow."""
@@ -70,7 +71,8 @@ class Returns:
         grants = self._grants
         grants.former.over(token)
         if a.token == token:
-            nobodys = grants.mint.seal(a.id, a.feature, a.count, self._here.name, 0, a.client)
+            name, details = self._here.name, fields_in(token).details
+            nobodys = grants.mint.seal(a.id, a.feature, a.count, name, 0, a.client, details)
             grants.record.remove(a.id)
             grants.readmit(a.feature, a.id, a.count, a.client, nobodys)
 
@@ -103,11 +105,15 @@ class Returns:
             if not self._uses.sharing.shares(fields.feature):
                 self._grants.former.over(fields.id, fields.client)  # Also if its server is down.
         ended: set[str] = set()
+        await asyncio.wait([self.pass_on(away, ended)], timeout=within_s)
+        return set(ended)
+
+    def pass_on(self, away: Mapping[str, TokenFields], ended: set[str]) -> asyncio.Task[None]:
+        """End checkouts at other servers in the background, and add their tokens to `ended`."""
         task = asyncio.get_running_loop().create_task(self._follow(dict(away), ended))
         self._following.add(task)
         task.add_done_callback(self._following.discard)
-        await asyncio.wait([task], timeout=within_s)
-        return set(ended)
+        return task
 
     async def _follow(self, away: dict[str, TokenFields], ended: set[str]) -> None:
         """Look for checkouts until each has ended, or is at no server; put their tokens there."""

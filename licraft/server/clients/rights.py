@@ -175,7 +175,8 @@ class Rights:
             in_use = min(in_service, counted)
             free = in_service - in_use
             if free < request.count:
-                return self._answers.denied(Code.NO_SEATS, seats, request.count, in_use, 0)
+                waiting = len(self._grants.queue(request.feature).waiters)
+                return self._answers.denied(Code.NO_SEATS, seats, request.count, in_use, waiting)
             idle = rights.idle(in_service, free, demand.reserved)
             kept = sum(count for key, count in idle.items() if key not in demand.keys)
             asked = f"{request.count} asked for, " if request.count > 1 else ""

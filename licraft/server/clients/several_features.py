@@ -11,12 +11,11 @@ from collections.abc import Awaitable
 from licraft.core.outcomes import Code
 from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.attempt import Wish
 from licraft.server.clients.checkouts import Checkouts
 from licraft.server.clients.ids import Ids
-from licraft.server.clients.obtaining import Wish
 from licraft.server.clients.proofs import Proofs
 from licraft.server.seats.grants import Grants
-from licraft.server.seats.places import FIRST
 from licraft.server.seats.token_fields import fields_of
 from licraft.wire import CheckoutRequest, CheckoutsAnswer, CheckoutsRequest, Problem
 
@@ -53,11 +52,10 @@ class SeveralFeatures:
         client = self._ids.named(fields_of(request.client))
         return self._grant(Wish(self._parts(request), client, request.wait))
 
-    async def book(self, request: CheckoutsRequest, *, first: bool) -> CheckoutsResult:
-        """Grant seats that the pool is about to keep; if need be before `first` to others."""
+    async def book(self, request: CheckoutsRequest, since: int = 0) -> CheckoutsResult:
+        """Grant seats that the pool is about to keep; `since` is as in `Wish`."""
         client = self._ids.named(fields_of(request.client))
-        place = FIRST if first else None
-        wish = Wish(self._parts(request), client, request.wait, place=place, shares=False)
+        wish = Wish(self._parts(request), client, request.wait, since=since, shares=False)
         return await self._grant(wish)
 
     def refusal(self, request: CheckoutsRequest, at_s: int | None = None) -> Problem | None:

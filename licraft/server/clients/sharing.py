@@ -4,10 +4,10 @@
     share=id               one for all that send the same word as `client.id`
     share_limit=4          at most four programs on each seat
 
-They share a checkout, each by a token of its own. It ends when all have given it back. This server
-may not know them all, because it was started anew or the seat came from another one: then the seat
-ends only when nobody has renewed it for a while. So it is never free too early. Programs share if
-they ask the same server, as they do when they have the same list.
+They share a checkout, each by a token of its own. It ends when all have checked it in. This server
+may not know them all, because it was restarted or the seat came from another one: then the seat
+ends only when nobody has renewed it for a while. So it is never free too early. `remote_seats`
+brings programs that ask other servers to the seat.
 """
 
 from __future__ import annotations
@@ -15,28 +15,33 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from math import inf
 
+from msgspec import structs
+
+from licraft.clock import Clock
 from licraft.core.product_version import covers
 from licraft.core.record import Checkout
 from licraft.licensing.doubts import SHARED_BY
 from licraft.people import common_part, is_machine, same_user
 from licraft.server.license.license_keeper import LicenseKeeper
 from licraft.server.seats.grants import Grants
-from licraft.server.seats.owners import same_request
-from licraft.server.seats.token_fields import ClientFields, TokenFields
-from licraft.wire import CheckoutRequest, ClientInfo
+from licraft.server.seats.offers import Offer, Offers, group_name
+from licraft.server.seats.owners import is_named, same_request
+from licraft.server.seats.record_lines import Held
+from licraft.server.seats.token_fields import ClientFields, Details, TokenFields
+from licraft.server.seats.tokens import fields_in
+from licraft.wire import ClientInfo
 
 OPTION, LIMIT = "share", "share_limit"
 
 _TOLD = ("id", "user", "host", "app")
-"""The kinds of names that a token has."""
+"""The kinds of names that every token has."""
 _ADMITTED = re.compile(r"(\+[0-9]+)+\Z")
 """The ending that `Sharing._admit` adds to the id of a client."""
 
-_Names = dict[str, str]
+Names = dict[str, str]
 """The names in which programs must agree to share a seat, by their kind."""
-_Key = tuple[str, int, tuple[str, ...]]
-"""The feature, the number of seats, and the common parts of the names: others may have them too."""
 
 
 @dataclass(slots=True)
@@ -44,71 +49,124 @@ class _Users:
     """The programs of a checkout beside the first one, by their tokens.
 
     `first` says whether that one still uses it, `known` whether there are no others. `names` are
-    those of the first one.
+    those of the first one; without a `group`, no more programs may join.
     """
 
     known: bool
-    names: _Names = field(default_factory=dict)
+    names: Names = field(default_factory=dict)
+    group: str = ""
     first: bool = True
     tokens: set[str] = field(default_factory=set)
+    counted_s: float = -inf
+    """When every program has sent a heartbeat here, or has lost the seat."""
+    retired: bool = False
+    """Whether its programs are moving to another seat of their group."""
 
 
 class Sharing:
     """The checkouts of one server that several programs use."""
 
-    def __init__(self, server: str, grants: Grants, keeper: LicenseKeeper) -> None:
+    def __init__(
+        self, server: str, grants: Grants, keeper: LicenseKeeper, offers: Offers, clock: Clock
+    ) -> None:
         self._server = server
         self._grants = grants
         self._keeper = keeper
+        self._offers = offers
+        self._clock = clock
         self.users: dict[str, _Users] = {}
         """The programs of each checkout that may be shared."""
-        self._latest: dict[_Key, list[str]] = {}
         self._ids: dict[str, str] = {}
+        self._uncounted: set[str] = set()
+        """The checkouts that are offered once their programs are counted."""
         self._admitted = 0
+
+    # -- who may share ----------------------------------------------------------------------
 
     def shares(self, feature: str) -> bool:
         """Whether several programs may use one seat of a feature."""
         terms = self._keeper.terms.get(feature)
         return terms is not None and bool(terms[1].get(OPTION))
 
+    def names(self, feature: str, client: ClientInfo | None) -> Names:
+        """The names by which a program may share a seat; empty if it may not."""
+        if client is None or not self.shares(feature):
+            return {}
+        kinds = self._kinds(feature)
+        names = {kind: getattr(client, kind) or "" for kind in kinds if kind in SHARED_BY}
+        return names if len(names) == len(kinds) and all(names.values()) else {}
+
+    def missing(self, feature: str, client: ClientInfo | None) -> list[str]:
+        """The kinds of names that a program would have to send to share a seat."""
+        kinds = self._kinds(feature) if self.shares(feature) else []
+        return [kind for kind in kinds if kind in SHARED_BY and not getattr(client, kind, "")]
+
+    def group(self, feature: str, count: int, names: Names) -> str:
+        """The group of programs with these names; others with similar ones may be in it, too."""
+        user, host = common_part(names.get("user", ""), names.get("host", ""))
+        common = {"user": user, "host": host}
+        parts = [common.get(kind, name.lower()) for kind, name in names.items()]
+        return group_name(OPTION, feature, count, parts) if names else ""
+
+    def info(self, fields: TokenFields) -> ClientInfo:
+        """The client of a token, as its request had named it."""
+        sent = _ADMITTED.sub("", fields.client[0]) if is_named(fields.client) else ""
+        return structs.replace(fields.info, id=sent) if self.shares(fields.feature) else fields.info
+
+    # -- seats ------------------------------------------------------------------------------
+
+    def begin(self, checkout: Checkout, client: ClientInfo | None, *, known: bool = True) -> None:
+        """Let others use a checkout. Unless its programs are `known`, some may have it already."""
+        names = self.names(checkout.feature, client)
+        if not names:
+            return
+        self._forget(checkout.id)  # An earlier checkout may have had the same id.
+        group = self.group(checkout.feature, checkout.count, names)
+        users = self.users[checkout.id] = _Users(known, names, group)
+        if not known and self._limit(checkout.feature) < inf:
+            users.counted_s = self._clock.now() + self._grants.state.relied_s
+            self._uncounted.add(checkout.id)
+        self._update_offer(checkout, users)
+
+    def recognize(self, checkout: Checkout) -> None:
+        """Let others use a checkout that this process has not granted, or not as a shared one."""
+        users = self.users.get(checkout.id)
+        if not self.shares(checkout.feature) or (users is not None and users.group):
+            return
+        self.begin(checkout, self.info(fields_in(checkout.token)), known=False)
+
+    def seat(self, group: str, names: Names, version: str | None) -> Checkout | None:
+        """The checkout of a group whose seats a program may use, too; None if there is none."""
+        for id in self._offers.ids(group):
+            checkout, users = self._grants.record.get(id), self.users.get(id)
+            if checkout is None or users is None or not (names and _agree(names, users.names)):
+                continue
+            if covers(self._keeper.terms_of(id, checkout.feature)[0], version):
+                return checkout
+        return None
+
+    def join(self, checkout: Checkout, client: ClientFields, details: Details) -> Held:
+        """Have one more program use a checkout; returns it with that program's token.
+
+        A request that comes twice counts as two programs. The seat lasts longer for it, no more.
+        """
+        self._grants.renew(checkout)
+        token = self._admit(checkout, client, details)
+        return Held(checkout.id, checkout.feature, checkout.count, token, checkout.granted_at_s)
+
     def find(self, token: str) -> Checkout | None:
         """The checkout that a program uses beside others, by its own token."""
         id = self._ids.get(token)
         return self._grants.record.get(id) if id is not None else None
 
-    def begin(self, checkout: Checkout, client: ClientInfo | None) -> None:
-        """Let others use a checkout that was granted now."""
-        if names := self._names(checkout.feature, client):
-            self.users[checkout.id] = _Users(known=True, names=names)
-            key = _key(checkout.feature, checkout.count, names)
-            self._latest.setdefault(key, []).append(checkout.id)
-
-    def seat(self, request: CheckoutRequest) -> Checkout | None:
-        """The earlier checkout whose seats a request may use, too; None if there is none."""
-        names = self._names(request.feature, request.client)
-        ids = self._latest.get(_key(request.feature, request.count, names), ()) if names else ()
-        for id in reversed(ids):
-            checkout, users = self._grants.record.get(id), self.users.get(id)
-            if checkout is None or users is None or not _agree(names, users.names):
-                continue
-            version, _ = self._keeper.terms_of(id, request.feature)
-            is_full = len(users.tokens) + users.first >= self._limit(request.feature)
-            return checkout if covers(version, request.version) and not is_full else None
-        return None
-
-    def join(self, checkout: Checkout, client: ClientFields) -> str:
-        """Have one more program use a checkout; returns its token.
-
-        A request that comes twice counts as two programs. The seat lasts longer for it, no more.
-        """
-        self._grants.renew(checkout)
-        return self._admit(checkout, client)
-
     def token(self, checkout: Checkout, fields: TokenFields) -> str:
         """The new token for a program with an older one; empty if that is for another checkout."""
         if same_request(checkout, fields.feature, fields.count, fields.client):
             return checkout.token
-        return self._admit(checkout, fields.client) if self._uses(checkout, fields) else ""
+        if not self._uses(checkout, fields):
+            return ""
+        self.recognize(checkout)
+        return self._admit(checkout, fields.client, fields.details)
 
     def belongs(self, checkout: Checkout, fields: TokenFields) -> bool:
         """Whether a token is for a checkout, and not for another one with the same id."""
@@ -124,6 +182,7 @@ class Sharing:
         """Note that a program has given a checkout back; returns whether others may use it."""
         if checkout.id not in self.users and not self.shares(checkout.feature):
             return False
+        self.recognize(checkout)
         users = self.users.setdefault(checkout.id, _Users(known=False))
         if token in users.tokens:
             users.tokens.discard(token)
@@ -131,23 +190,74 @@ class Sharing:
         else:
             users.first = False
         if users.first or users.tokens or not users.known:
+            self._update_offer(checkout, users)
             return True
-        del self.users[checkout.id]
+        self._forget(checkout.id)
         return False
 
     def tick(self) -> None:
-        """Forget the users of checkouts that are over."""
-        record = self._grants.record
-        for id in [id for id in self.users if record.get(id) is None]:
-            for token in self.users.pop(id).tokens:
-                del self._ids[token]
-        if sum(map(len, self._latest.values())) > len(self.users):
-            there = {
-                key: [id for id in ids if id in self.users] for key, ids in self._latest.items()
-            }
-            self._latest = {key: ids for key, ids in there.items() if ids}
+        """Forget the users of checkouts that are over, and offer those that are counted now."""
+        record, now = self._grants.record, self._clock.now()
+        for id in [id for id in self.users if record.get(id) is None and not record.is_leaving(id)]:
+            self._forget(id)
+        for id in [id for id in self._uncounted if now >= self.users[id].counted_s]:
+            if (checkout := record.get(id)) is not None:
+                self._uncounted.remove(id)
+                self._update_offer(checkout, self.users[id])
 
-    def _admit(self, checkout: Checkout, client: ClientFields) -> str:
+    # -- duplicates -------------------------------------------------------------------------
+
+    def preferred(self, checkout: Checkout) -> list[Offer]:
+        """The offers of other seats that the programs of a checkout should use instead.
+
+        A group gets a second seat while the server of its first one is unreachable. The one at the
+        server with the lowest name stays. Seats that differ, or are limited, are not merged.
+        """
+        users, state = self.users.get(checkout.id), self._grants.state
+        seats, right = (
+            state.table.features.get(checkout.feature),
+            state.rights.held.get(checkout.id),
+        )
+        if users is None or not users.group or seats is None or not self.shares(checkout.feature):
+            return []
+        if (
+            self._limit(checkout.feature) < inf
+            or len(seats.versions) > 1
+            or (right and right.proved)
+        ):
+            return []
+        elsewhere = self._offers.elsewhere(users.group)
+        found = sorted(offer for offer in elsewhere if users.retired or offer.server < self._server)
+        own = self.seat(users.group, users.names, None)
+        if own is not None and own.id != checkout.id:
+            found.append(Offer(self._server, users.group, 0))
+        return found
+
+    def retire(self, id: str) -> None:
+        """Let no more programs join a duplicate seat."""
+        if (users := self.users.get(id)) is not None:
+            users.retired = True
+            self._offers.discard(users.group, id)
+
+    # -- bookkeeping ------------------------------------------------------------------------
+
+    def _update_offer(self, checkout: Checkout, users: _Users) -> None:
+        """Offer a checkout to its group as long as it has room for one more program."""
+        has_room = len(users.tokens) + users.first < self._limit(checkout.feature)
+        if not has_room or users.retired or checkout.id in self._uncounted:
+            self._offers.discard(users.group, checkout.id)
+        elif users.group and checkout.id not in self._offers.ids(users.group):
+            self._offers.add(users.group, checkout.id)
+
+    def _forget(self, id: str) -> None:
+        users = self.users.pop(id, None)
+        if users is not None:
+            self._offers.discard(users.group, id)
+            self._uncounted.discard(id)
+            for token in users.tokens:
+                del self._ids[token]
+
+    def _admit(self, checkout: Checkout, client: ClientFields, details: Details) -> str:
         users = self.users.setdefault(checkout.id, _Users(known=False))
         self._admitted += 1
         # Programs may say the same of themselves, and still need tokens of their own. Older servers
@@ -163,9 +273,11 @@ class Sharing:
             self._server,
             self._grants.incarnation,
             (f"{name}+{self._admitted}", user, host, pid, app),
+            details,
         )
         users.tokens.add(token)
         self._ids[token] = checkout.id
+        self._update_offer(checkout, users)
         return token
 
     def _uses(self, checkout: Checkout, fields: TokenFields) -> bool:
@@ -180,33 +292,20 @@ class Sharing:
         """The kinds of names in which programs must agree to share a seat, by the license."""
         return self._keeper.terms[feature][1][OPTION].lower().replace(" ", "").split(",")
 
-    def _names(self, feature: str, client: ClientInfo | None) -> _Names:
-        """The names by which a program may share a seat; empty if it may not."""
-        if client is None or not self.shares(feature):
-            return {}
-        kinds = self._kinds(feature)
-        names = {kind: getattr(client, kind) or "" for kind in kinds if kind in SHARED_BY}
-        return names if len(names) == len(kinds) and all(names.values()) else {}
-
     def _limit(self, feature: str) -> float:
-        text = self._keeper.terms[feature][1].get(LIMIT, "")
-        return int(text) if text.isdecimal() else float("inf")
+        _, options = self._keeper.terms.get(feature, (None, {}))
+        text = options.get(LIMIT, "")
+        return int(text) if text.isdecimal() else inf
 
 
-def _said(client: ClientFields, kinds: Sequence[str]) -> _Names:
+def _said(client: ClientFields, kinds: Sequence[str]) -> Names:
     """The names of a client of these kinds, as its token has them."""
     id, user, host, _, app = client
     said = {"id": _ADMITTED.sub("", id), "user": user, "host": host, "app": app}
     return {kind: said[kind] for kind in kinds}
 
 
-def _key(feature: str, count: int, names: _Names) -> _Key:
-    user, host = common_part(names.get("user", ""), names.get("host", ""))
-    common = {"user": user, "host": host}
-    return feature, count, tuple(common.get(kind, name.lower()) for kind, name in names.items())
-
-
-def _agree(names: _Names, others: _Names) -> bool:
+def _agree(names: Names, others: Names) -> bool:
     """Whether two programs have the same names, each in its own way."""
     same = {"user": same_user, "host": is_machine}
     return all(same.get(kind, _equal)(name, others.get(kind, "")) for kind, name in names.items())

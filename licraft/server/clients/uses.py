@@ -6,35 +6,48 @@ each when the license or the policy changes.
 
 from __future__ import annotations
 
-from licraft.clock import Clock
+from collections.abc import Iterator
+from itertools import islice
+
+from licraft.core.events import Moved
+from licraft.core.kept import is_step
+from licraft.core.record import Checkout
+from licraft.monitoring.events import LINGERING
 from licraft.server.clients import idling, lingering, sharing
 from licraft.server.clients.access_rules import AccessRules
 from licraft.server.license.license_keeper import LicenseKeeper
+from licraft.server.log.here import Here
 from licraft.server.seats.grants import Grants
+from licraft.server.seats.offers import Offers
+from licraft.server.seats.owners import held
+from licraft.wire import CheckoutRequest
 
 _VERBS = frozenset(("idle", "linger"))
 _OPTIONS = frozenset((idling.OPTION, lingering.OPTION, sharing.OPTION))
+_SCANNED = 500
+"""How many checkouts each tick looks at, to find shared ones after a restart."""
 
 
 class Uses:
     """The seats of one server that are shared, that linger, and that may be idle for too long."""
 
     def __init__(
-        self,
-        server: str,
-        grants: Grants,
-        rules: AccessRules,
-        keeper: LicenseKeeper,
-        clock: Clock,
+        self, here: Here, grants: Grants, rules: AccessRules, keeper: LicenseKeeper
     ) -> None:
+        server, clock = here.name, here.clock
         self._rules = rules
         self._keeper = keeper
-        self.sharing = sharing.Sharing(server, grants, keeper)
-        self.lingering = lingering.Lingering(grants, rules, keeper, clock)
+        self._server = server
+        self._grants = grants
+        self.offers = offers = Offers(server, here.replicated, grants.waiting.notify)
+        self.sharing = sharing.Sharing(server, grants, keeper, offers, clock)
+        self.lingering = lingering.Lingering(grants, rules, keeper, offers, clock)
         self.idling = idling.Idling(grants, rules, keeper, self.sharing)
         self._terms, self._policy = keeper.terms, rules.current
         self._special: frozenset[str] = frozenset()
         self._ruled = False
+        self._scanned_for: tuple[int, object] = 0, None
+        self._unscanned: Iterator[Checkout] = iter(())
 
     def is_plain(self, feature: str) -> bool:
         """Whether nothing of all that concerns the seats of a feature."""
@@ -47,7 +60,36 @@ class Uses:
             )
         return not (self._ruled or feature in self._special or self.sharing.users)
 
+    def spelling(self, request: CheckoutRequest) -> tuple[str, ...]:
+        """The names that decide which seats of its groups a request may use, as it spells them."""
+        client, names = request.client, self.sharing.names(request.feature, request.client)
+        lingers = client is not None and self.lingering.group(request.feature, client)
+        return (*names.values(), *((client.user, client.host) if client and lingers else ()))
+
+    def moved(self, event: Moved) -> None:
+        """Offer a shared or lingering checkout that has come here from another server."""
+        is_here = event.server == self._server and event.count
+        checkout = held(self._grants.record, event.id, event.client) if is_here else None
+        if checkout is not None and checkout.id.startswith(LINGERING):
+            self.lingering.note(checkout)
+        elif checkout is not None and not is_step(checkout.id):
+            self.sharing.recognize(checkout)
+
     def tick(self, *, drains: bool) -> None:
         """Free lingering seats whose time is over, and forget who does not share any more."""
         self.lingering.tick(drains=drains)
         self.sharing.tick()
+        self._scan()
+
+    def _scan(self) -> None:
+        """Offer the checkouts from before a restart, or from before the license let them share."""
+        incarnation, terms = self._grants.incarnation, self._keeper.terms
+        if incarnation != self._scanned_for[0] or terms is not self._scanned_for[1]:
+            self._scanned_for = incarnation, terms
+            self._unscanned = iter(
+                self._grants.record if any(map(self.sharing.shares, terms)) else ()
+            )
+        for checkout in islice(self._unscanned, _SCANNED):
+            is_program = not (is_step(checkout.id) or checkout.id.startswith(LINGERING))
+            if is_program and self._grants.record.get(checkout.id) is checkout:
+                self.sharing.recognize(checkout)

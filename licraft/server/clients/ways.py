@@ -7,6 +7,7 @@ from enum import Enum
 
 from licraft.core.record import Checkout
 from licraft.policies.policy import Demand
+from licraft.server.seats.offers import Offer
 
 
 class Does(Enum):
@@ -18,6 +19,8 @@ class Does(Enum):
     """It has come before, and has its checkout."""
     SHARES = "shares"
     """It uses the seats of another program."""
+    JOINS = "joins"
+    """It tries the offers of other servers: seats that it may share, or that linger for it."""
     REPLACES = "replaces"
     """It takes the seats of a checkout that ends."""
     COUNTS = "counts"
@@ -32,12 +35,18 @@ class Way:
 
     `checkout` is the one that it has, shares or replaces. `demand` names the counts for which it
     needs a right. It needs unused seats if it `takes` some.
+
+    It could use the seats of its `groups` instead, and other servers have made these `offers` to
+    them. If other programs will be able to share its seats, they are its `share_group`.
     """
 
     does: Does
     checkout: Checkout | None = None
     demand: Demand | None = None
     takes: bool = False
+    groups: tuple[str, ...] = ()
+    offers: tuple[Offer, ...] = ()
+    share_group: str = ""
 
 
 PLAIN = Way(Does.TAKES, takes=True)

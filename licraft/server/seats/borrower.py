@@ -12,19 +12,23 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from functools import partial
+from itertools import islice
+from math import inf
 
 from licraft.core.borrowing import shortage
 from licraft.core.commands import Borrow, EndBorrow, Reason
 from licraft.core.events import AllocationsChanged, BorrowEnded, BorrowOpened, SeatsBorrowed
 from licraft.core.license import CodeStatus
-from licraft.core.outcomes import Code, Effect, Outcome
+from licraft.core.outcomes import Effect, Outcome
 from licraft.core.table import FeatureSeats, PendingBorrow
 from licraft.server.log.here import Here
 from licraft.server.seats.feature_queue import FeatureQueue, OwnBorrow
 from licraft.server.seats.grants import Grants
+from licraft.server.seats.waiters import Waiter
 
 _SEARCH_PAUSE_S = 0.05
 _REPORTS = 3
+_QUEUES_AT_ONCE = 200
 
 
 class Borrower:
@@ -34,6 +38,7 @@ class Borrower:
         self._here = here
         self._grants = grants
         self._borrows = 0
+        self._next_queue = 0
         # The seats in use as the last renewals of the lease have reported them, the oldest first.
         self._reports: deque[dict[str, int]] = deque(maxlen=_REPORTS)
 
@@ -42,37 +47,45 @@ class Borrower:
         grants = self._grants
         grants.follow(queue)
         in_use = grants.record.in_use.get(queue.feature, 0)
-        enough = not queue.requests and in_use <= queue.enough_for
+        enough = not queue.ready and in_use <= queue.enough_for
         if (enough and queue.borrow is None) or queue.searching or not grants.may_grant():
             return
         seats = grants.state.table.features.get(queue.feature)
         if seats is None:
             return
-        if queue.borrow is not None and not queue.requests:
+        if queue.borrow is not None and not queue.ready:
             self._withdraw(queue, queue.borrow)
         if not enough:
             self._borrow(queue, seats, reason)
 
-    def note_report(self) -> None:
-        """Note the use reported by the last renewal of the lease, if any; on each tick."""
+    def tick(self) -> None:
+        """Note the use that the last renewal of the lease has reported, and see to the queues."""
         me = self._grants.state.servers.get(self._here.name)
         if me is not None and not (self._reports and self._reports[-1] is me.in_use):
             self._reports.append(me.in_use)
+        for queue in self._next_queues():
+            self._see_to(queue)
 
-    def tick(self, queue: FeatureQueue) -> None:
+    def _next_queues(self) -> list[FeatureQueue]:
+        """The queues of all features; of thousands those with requests, and the others in turn."""
+        queues = self._grants.queues
+        if len(queues) <= _QUEUES_AT_ONCE:
+            return list(queues.values())
+        begin = self._next_queue if self._next_queue < len(queues) else 0
+        self._next_queue = end = begin + _QUEUES_AT_ONCE
+        return self._grants.waiting.busy_queues() + list(islice(queues.values(), begin, end))
+
+    def _see_to(self, queue: FeatureQueue) -> None:
         """Deny the requests whose time is over, and see to the others."""
-        if queue.requests:
-            seats = self._grants.state.table.features.get(queue.feature)
-            if seats is None or seats.status is not CodeStatus.VALID:
-                self._grants.deny(queue, lambda _: True, Code.NO_SEATS)
-            now, searching = self._here.now(), queue.searching
-            self._grants.deny(
-                queue,
-                lambda r: now >= (r.patience_s if searching or not r.asked else r.deadline_s),
-                Code.NO_SEATS,
-            )
+        if queue.overdue:
+
+            def limit_s(waiter: Waiter) -> float:
+                is_sought = queue.searching or waiter in queue.unasked
+                return waiter.timeouts.search_s if is_sought else waiter.timeouts.deadline_s
+
+            self._grants.waiting.deny_overdue(queue, limit_s)
         self._grants.serve(queue)
-        if queue.requests or queue.borrow:
+        if queue.ready or queue.borrow:
             self.consider(queue, queue.reason)
 
     def borrowed(self, event: SeatsBorrowed) -> None:
@@ -121,29 +134,27 @@ class Borrower:
         alone = elsewhere <= 0 and len(self._grants.state.servers) == 1
         cannot = seats.status is not CodeStatus.VALID or seats.over or room <= 0 or alone
         if cannot or elsewhere <= 0:
-            self._grants.deny(queue, lambda r: now >= r.deadline_s, Code.NO_SEATS)
+            self._grants.waiting.deny_overdue(queue, lambda waiter: waiter.timeouts.deadline_s)
         if cannot:
-            for request in queue.requests:
-                request.asked = True
+            queue.unasked.clear()
             return
-        if queue.borrow is not None and all(request.asked for request in queue.requests):
+        if queue.borrow is not None and not queue.unasked:
             return
         need = min(room, self._grants.lacking(queue))
         if now < (queue.requests_after_s if need else queue.threshold_after_s):
             return
         in_use = self._grants.record.in_use.get(queue.feature, 0)
         before = self._reports[0].get(queue.feature, 0) if self._reports else in_use
-        expected = in_use + queue.waiting + max(0, in_use - before)
+        expected = in_use + queue.wanted + max(0, in_use - before)
         short = shortage(expected, allocation, self._grants.threshold(seats))
         want = max(need, min(short, elsewhere))
         if want <= 0:
             return
-        for request in queue.requests:
-            request.asked = True
+        queue.unasked.clear()
         self._borrows += 1
         id = f"{self._here.name}:{self._grants.incarnation}:{self._borrows}"
         queue.borrow = OwnBorrow(id, for_requests=need > 0)
-        self._grants.busy[queue.feature] = queue
+        self._grants.waiting.busy[queue.feature] = queue
         command = Borrow(
             id,
             queue.feature,
@@ -152,7 +163,7 @@ class Borrower:
             need,
             reason,
             queue.turn,
-            hold=any(request.deadline_s > now for request in queue.requests),
+            hold=any(waiter.timeouts.deadline_s > now for waiter in queue.ready),
         )
         future = self._here.proposer.submit(command)
         future.add_done_callback(partial(self._committed, queue, queue.borrow))
@@ -183,13 +194,16 @@ class Borrower:
             if borrow.for_requests:
                 queue.requests_after_s = now + _SEARCH_PAUSE_S
             self._deny_impatient(queue)
-        if queue.requests or queue.borrow:
+        if queue.ready or queue.borrow:
             self.consider(queue, queue.reason)
 
     def _deny_impatient(self, queue: FeatureQueue) -> None:
         """Deny the requests that do not wait for seats to come back."""
-        now = self._here.now()
-        self._grants.deny(queue, lambda r: r.asked and now >= r.deadline_s, Code.NO_SEATS)
+
+        def limit_s(waiter: Waiter) -> float:
+            return inf if waiter in queue.unasked else waiter.timeouts.deadline_s
+
+        self._grants.waiting.deny_overdue(queue, limit_s)
 
     def _withdraw(self, queue: FeatureQueue, borrow: OwnBorrow) -> None:
         """Cancel the open borrow: no request needs it."""

@@ -1,8 +1,8 @@
 """Decides whether a checkout is granted, and keeps the checkouts of this server on record.
 
 Seats are granted in memory, from this server's own allocation. `Grants.try_grant` grants at once
-if enough seats are unused and no other request waits. Otherwise the request joins the queue of its
-feature, and `Grants.serve` says when its turn has come: a request for many seats is not overtaken
+if enough seats are unused and no other request waits. Otherwise the request joins the `WaitQueue`,
+and `Grants.serve` says when its turn has come: a request for many seats is not overtaken
 by later ones for a single seat.
 """
 
@@ -14,26 +14,24 @@ from licraft.clock import Clock
 from licraft.core.borrowing import most_in_use
 from licraft.core.kept import is_step
 from licraft.core.leases import expiry
-from licraft.core.outcomes import Code
 from licraft.core.record import Checkout, Record
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
 from licraft.monitoring.events import EventKind
 from licraft.server.events.stream import BUSY, Events
 from licraft.server.log.replicated_state import ReplicatedState
-from licraft.server.seats.feature_queue import Denial, FeatureQueue, QueuedRequest
+from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.former import Former
-from licraft.server.seats.owners import free_id, held, may_have_place, same_request
-from licraft.server.seats.places import FIRST, Places, parts, turn
+from licraft.server.seats.owners import free_id, held, same_request
 from licraft.server.seats.questions import Unused
 from licraft.server.seats.record_lines import Held
 from licraft.server.seats.record_log import RecordLog, SavedRecord
 from licraft.server.seats.token_fields import ClientFields, Details
 from licraft.server.seats.tokens import TokenMint
+from licraft.server.seats.wait_queue import WaitQueue
+from licraft.server.seats.waiters import Waiter
 
 MAX_CHECKOUTS = 2_000_000
-MAX_QUEUE = 10_000
-_KEPT_S = 2.0
 _LOG_RETRY_S = 10.0
 _CHANGED_AT_MOST = 10_000
 _NOTHING = SavedRecord(0, "", False, ())
@@ -73,10 +71,8 @@ class Grants:
         self._recalled = _NOTHING
         self._recalled_all = False
         self.record = Record()
-        self.queues: dict[str, FeatureQueue] = {}
-        # Those of them that may have requests or a borrow, by feature (see `busy_queues`).
-        self.busy: dict[str, FeatureQueue] = {}
-        self.places = Places()
+        self.waiting = WaitQueue(server, replicated, clock)
+        self.queues = self.waiting.queues
         self.incarnation = 0
         # The record knows all moves of checkouts up to this log index.
         self.moved_index = 0
@@ -90,7 +86,7 @@ class Grants:
         # Puts the seats of a step that is over back into its job's booking (see `Steps`).
         self.put_back: Callable[[Checkout], None] = lambda _: None
         # Sends the event that a client waits for a feature (see `PoolQueue`).
-        self.announce: Callable[[str, QueuedRequest], None] = lambda *_: None
+        self.announce: Callable[[Waiter], None] = lambda _: None
 
     @property
     def state(self) -> PoolState:
@@ -110,10 +106,7 @@ class Grants:
 
     def queue(self, feature: str) -> FeatureQueue:
         """The queue of a feature."""
-        queue = self.queues.get(feature)
-        if queue is None:
-            queue = self.queues[feature] = FeatureQueue(feature)
-        return queue
+        return self.waiting.queue(feature)
 
     def follow(self, queue: FeatureQueue) -> None:
         """Update a queue with its feature's seats on this server, from the replicated state."""
@@ -131,13 +124,6 @@ class Grants:
         queue.enough_for = most_in_use(own, self.threshold(seats))
         owes = seats.pending or seats.above_target or seats.retiring or seats.over
         queue.may_owe = bool(owes)
-
-    def busy_queues(self) -> list[FeatureQueue]:
-        """The queues with requests or a borrow: few of perhaps thousands."""
-        for queue in list(self.busy.values()):
-            if not (queue.requests or queue.borrow):
-                del self.busy[queue.feature]
-        return list(self.busy.values())
 
     def allocation(self, feature: str) -> int:
         """The seats of a feature that this server may grant by itself."""
@@ -161,15 +147,14 @@ class Grants:
         if seats is None:
             return Unused(0, 0, 0)
         queue, in_use = self.queue(feature), self.record.in_use.get(feature, 0)
-        if queue.requests or not self.may_grant():
-            return Unused(in_use, 0, len(queue.requests), queue.set_aside)
         bound = seats.lendable(self._server) - queue.set_aside
-        return Unused(in_use, max(0, min(self.grantable(queue), bound)), 0, queue.set_aside)
+        spare = 0 if queue.ready or not self.may_grant() else min(self.grantable(queue), bound)
+        return Unused(in_use, max(0, spare), len(queue.waiters), queue.set_aside)
 
     def lacking(self, queue: FeatureQueue) -> int:
-        """The seats by which the allocation is too small for all requests of a queue."""
+        """The seats by which the allocation is too small for the ready requests of a queue."""
         in_use = self.record.in_use.get(queue.feature, 0)
-        return max(0, in_use + queue.set_aside + queue.waiting - self.allocation(queue.feature))
+        return max(0, in_use + queue.set_aside + queue.wanted - self.allocation(queue.feature))
 
     def threshold(self, seats: FeatureSeats) -> float:
         """This server's borrowing threshold of a feature."""
@@ -201,7 +186,7 @@ class Grants:
         details: Details = (),
     ) -> Checkout | None:
         """Grant a request at once; None if another one waits or too few seats are unused."""
-        if queue.requests or count > self.grantable(queue) or len(self.record) >= MAX_CHECKOUTS:
+        if queue.ready or count > self.grantable(queue) or len(self.record) >= MAX_CHECKOUTS:
             return None
         granted = self.grant(queue.feature, id, count, client, details)
         self._noted[id] = granted
@@ -238,103 +223,30 @@ class Grants:
         self.serve(self.queue(old.feature))
         return granted
 
-    def enqueue(
-        self, queue: FeatureQueue, request: QueuedRequest, place: int, *, has_waited: bool
-    ) -> None:
-        """Have a request wait for seats; a lower `place` is served first.
-
-        One that `has_waited` before, here or elsewhere, gets the turn that it had.
-        """
-        if len(queue.requests) >= MAX_QUEUE:
-            request.decision.set_result(Denial(Code.OVERLOADED))
-            return
-        now = self._clock.now()
-        kept = queue.kept.get(request.id)
-        if kept is not None and may_have_place(kept.client, request.client):
-            del queue.kept[request.id]
-        else:
-            kept = None
-        if kept is not None and kept.count == request.count:
-            queue.requests.remove(kept)
-            request.began_s = kept.began_s
-            request.turn = self._turn(request, place, parts(kept.turn)[1])
-            request.asked = kept.asked and request.turn == kept.turn
-        elif has_waited:
-            self.places.note(now, self.state)  # It may be the first that comes after a start.
-            request.turn = self._turn(request, place, self.places.at(request.began_s) + 1)
-        else:
-            request.turn = self._turn(request, place, self.state.index + 1)
-        if request.deadline_s > now and not has_waited:
-            self.announce(queue.feature, request)
-        queue.join(request)
-        self.busy[queue.feature] = queue
-        if kept is not None:
-            self.serve(queue)  # Seats may have come free for it.
-
-    def _turn(self, request: QueuedRequest, place: int, index: int) -> int:
-        """The turn of a request that has waited since a log index."""
-        first = self.state.waiting.first
-        is_first = bool(first) and index <= max(first.get(name, -1) for name in request.names)
-        return turn(FIRST if is_first else place, index)
-
-    def put_first(self, who: str) -> None:
-        """Give a client that waits here the turn that an administrator wants it to have."""
-        for queue in self.queues.values():
-            for request in [r for r in queue.requests if who in r.names]:
-                queue.requests.remove(request)
-                request.turn = self._turn(request, *parts(request.turn))
-                request.asked = False  # Other servers are to hear of it.
-                queue.join(request)
-
     def serve(self, queue: FeatureQueue) -> None:
         """Give unused seats away: where they are due elsewhere first, then to waiting requests.
 
         To be called whenever seats may have come free. Seats that are on their way elsewhere may
         come back: nothing is granted before that is known.
         """
-        requests = queue.requests
-        while True:
-            while requests and queue.is_over(requests[0]):
-                requests.popleft()
-            if self.pass_on(queue) or not requests:
+        while not self.pass_on(queue) and queue.ready:
+            unused = self.grantable(queue)
+            if not unused or not self.may_grant() or self._clock.now() < queue.paused_until_s:
                 return
-            if requests[0].count > self.grantable(queue) or not self.may_grant():
-                return
-            if requests[0].decision.done():
-                return  # Its client is about to ask again.
-            head = requests.popleft()
-            queue.received = max(0, queue.received - head.count)
-            head.set_aside()
-            head.decision.set_result(None)
-
-    def deny(self, queue: FeatureQueue, over: Callable[[QueuedRequest], bool], code: Code) -> None:
-        """Deny the requests of a queue for which `over` is true.
-
-        The place of those whose clients come back is kept for a moment.
-        """
-        staying, kept, now = [], {}, self._clock.now()
-        for request in queue.requests:
-            if queue.is_over(request):
+            first = queue.ready[0]
+            if not self.waiting.confirm(first):
                 continue
-            if not request.decision.done():
-                if not over(request):
-                    staying.append(request)
+            if first.count > unused:
+                passing = next((each for each in queue.overtaking if each.count <= unused), None)
+                if passing is None:
+                    return
+                if not self.waiting.confirm(passing):
                     continue
-                queue.denied += code is Code.NO_SEATS
-                request.decision.set_result(Denial(code))
-            left_s = now - request.deadline_s
-            if code is Code.NO_SEATS and request.comes_back and 0 <= left_s < _KEPT_S:
-                staying.append(request)
-                kept[request.id] = request
-        queue.kept = kept
-        queue.requests.clear()
-        queue.requests.extend(staying)
-
-    def turn_away(self, code: Code) -> None:
-        """Deny all waiting requests, so that their clients ask another server."""
-        for queue in self.queues.values():
-            if queue.requests:
-                self.deny(queue, lambda _: True, code)
+                first = passing
+            if first.decision.done():
+                return  # Its client is about to ask again.
+            first.set_aside()
+            self.waiting.wake(first)
 
     def grant(
         self, feature: str, id: str, count: int, client: ClientFields, details: Details = ()

@@ -81,12 +81,12 @@ class Lender:
         seats = self._grants.state.table.features[queue.feature]
         before = queue.set_aside
         unused = self._grants.unused(queue)
-        if queue.requests and not seats.over:
+        if queue.ready and not seats.over:
             unused -= queue.received  # They were borrowed for requests that still wait.
         if (due := min(unused, seats.due(self._here.name) - queue.set_aside)) > 0:
             self._release(queue, due, "", "", Level.OFFERED, due=True)
         for borrow in sorted(seats.pending.values(), key=lambda b: (b.since, b.server)):
-            if not (borrow.exhausted or queue.requests):
+            if not (borrow.exhausted or queue.ready):
                 continue  # The leader still searches the pool for it, and will ask this server.
             if count := min(borrow.need, self._available(queue, seats, borrow)):
                 self._release(queue, count, borrow.server, borrow.id, Level.OFFERED)
@@ -111,8 +111,11 @@ class Lender:
         A borrower that is lost gets none: its clients ask elsewhere, and the seats would be stuck.
         """
         own = queue.turn, self._here.name
-        goes_first = not queue.requests or (borrow.since, borrow.server) < own
+        goes_first = not queue.ready or (borrow.since, borrow.server) < own
         if borrow.server == self._here.name or not goes_first or not self._may_give_to(borrow):
+            return 0
+        is_later = (borrow.since, borrow.server) > (queue.pinned_turn, self._here.name)
+        if borrow.hold and is_later and self._here.now() < queue.pinned_until_s:
             return 0
         lendable = seats.lendable(self._here.name) - queue.set_aside
         return max(0, min(self._grants.grantable(queue), lendable, seats.room(borrow.server)))

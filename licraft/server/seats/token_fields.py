@@ -20,7 +20,7 @@ def fields_of(info: ClientInfo | None) -> ClientFields:
     return NOBODY if info is None else (info.id, info.user, info.host, info.pid, info.app)
 
 
-def details_of(request: CheckoutRequest) -> Details:
+def details_of(request: CheckoutRequest) -> tuple[str, str, str | None]:
     """The details of a request."""
     who = request.client or ClientInfo()
     return who.project or "", who.display or "", request.version or None

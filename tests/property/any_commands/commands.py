@@ -345,6 +345,12 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         ((s.one_of("a", "b"), s.seldom),),
     ),
     site.ServeFirst: lambda s: site.ServeFirst(s.id, "ann"),
+    site.NoteWaiters: lambda s: site.NoteWaiters(
+        s.server.name, ((s.one_of("a", "b"), s.one_of((), ((s.few, (s.state.index,)),))),)
+    ),
+    site.OfferSeats: lambda s: site.OfferSeats(
+        s.server.name, (s.one_of("a", "b"),), s.one_of((), ("a",)), s.one_of(None, 0, s.state.index)
+    ),
     site.TakeRight: lambda s: site.TakeRight(
         s.server.name,
         s.id,

@@ -25,7 +25,7 @@ def grown(pool: InProcessPool) -> Iterator[str]:
 def _sizes(pool: InProcessPool, name: str, server: LicenseServer) -> Iterator[tuple[str, int, int]]:
     queues = server.grants.queues.values()
     yield "authorizations", len(server.grants.record), 0
-    yield "waiting requests", sum(len(queue.requests) for queue in queues), 0
+    yield "waiting requests", sum(len(queue.waiters) for queue in queues), 0
     yield "commands to be proposed", len(server.proposer._queue) + len(server.proposer._entry), 0
     yield "pending borrows", sum(len(p.pending) for p in server.state.table.features.values()), 0
     yield "claims", len(server.moves._claims), 0

@@ -1,0 +1,242 @@
+"""Lets a program use a shared or lingering seat that another server has (see `seats.offers`).
+
+A shared seat stays where it is, so that one server knows all its programs: the others forward
+checkouts and heartbeats to it. The seat moves only if that server does not answer for it. A
+lingering seat has no program, and moves to the server at which its user asks.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+
+import msgspec
+from msgspec import structs
+
+from licraft.core.outcomes import Code, Effect
+from licraft.core.record import Checkout
+from licraft.core.site_commands import OfferSeats
+from licraft.errors import PeerUnreachable
+from licraft.server.clients.answers import Answers
+from licraft.server.clients.attempt import Attempt, Got
+from licraft.server.clients.returns import Returns
+from licraft.server.clients.rights import PATIENCE_S
+from licraft.server.clients.uses import Uses
+from licraft.server.clients.ways import Does, Way
+from licraft.server.log.here import Here
+from licraft.server.log.publisher import publishes
+from licraft.server.log.server_lease import ServerLease
+from licraft.server.seats.grants import Grants
+from licraft.server.seats.moves import Moves
+from licraft.server.seats.offers import Offer
+from licraft.server.seats.owners import held
+from licraft.server.seats.record_lines import Held
+from licraft.server.seats.token_fields import ClientFields, details_of
+from licraft.server.seats.tokens import fields_in
+from licraft.wire import (
+    CheckoutRequest,
+    HeartbeatAnswer,
+    HeartbeatRequest,
+    HeartbeatResult,
+    Problem,
+)
+
+QUESTION = b"share:"
+"""Sends another server a `_Join` or a `_Renew`."""
+_ANSWER_S = 0.5
+_PENDING_S = 1.0
+"""How long to wait for a seat that another request of the group is about to get."""
+_AGAIN_S = 0.02
+
+_Answered = tuple[int, HeartbeatAnswer | Problem]
+Heartbeat = Callable[[HeartbeatRequest], _Answered | Awaitable[_Answered]]
+
+
+class _Join(msgspec.Struct, tag="join", array_like=True):
+    """Asks for a seat of a group; `names` are those by which the client may share one."""
+
+    group: str
+    feature: str
+    count: int
+    client: ClientFields
+    details: tuple[str, str, str | None]
+    names: dict[str, str]
+    dry_run: bool = False
+
+
+class _Renew(msgspec.Struct, tag="renew", array_like=True):
+    """The heartbeat of one program of a shared seat."""
+
+    token: str
+    idle_s: float
+
+
+class _Reply(msgspec.Struct, omit_defaults=True):
+    """The response to both; it is empty if the server has no such seat."""
+
+    shared: Held | None = None
+    """The shared checkout with the program's token; without a token after a dry run."""
+    lingering: Held | None = None
+    pending: bool = False
+    """Whether the server is about to have a seat for the group."""
+    renewed: HeartbeatResult | None = None
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_question = msgspec.msgpack.Decoder(_Join | _Renew).decode
+_decode_reply = msgspec.msgpack.Decoder(_Reply).decode
+
+
+class RemoteSeats:
+    """Both sides of the requests by which servers use each other's shared and lingering seats."""
+
+    def __init__(
+        self,
+        here: Here,
+        lease: ServerLease,
+        grants: Grants,
+        moves: Moves,
+        answers: Answers,
+        uses: Uses,
+        returns: Returns,
+    ) -> None:
+        self._here = here
+        self._lease = lease
+        self._grants = grants
+        self._moves = moves
+        self._answers = answers
+        self._uses = uses
+        self._returns = returns
+
+    # -- checkouts --------------------------------------------------------------------------
+
+    async def offer(self, attempt: Attempt, group: str) -> Problem | bool:
+        """Commit that this server will have a seat for a group; False if another one was first."""
+        if not publishes(self._here.state):
+            return True
+        seen = max((offer.made_at for offer in attempt.tried if offer.group == group), default=0)
+        offering = self._here.proposer.submit(OfferSeats(self._here.name, (group,), seen=seen))
+        await asyncio.wait([offering], timeout=PATIENCE_S)
+        effect = offering.result().effect if offering.done() and not offering.exception() else None
+        if effect in (Effect.DONE, Effect.REFUSED):
+            return effect is Effect.DONE
+        return self._answers.elsewhere(Code.NO_QUORUM, f"{self._here.name} commits nothing now")
+
+    async def use(
+        self, attempt: Attempt, request: CheckoutRequest, offers: Sequence[Offer]
+    ) -> bool:
+        """Try offers until a request shares a seat; False says to start over.
+
+        A lingering seat has come to this server by then, if there is one.
+        """
+        until_s = self._here.now() + _PENDING_S
+        for offer in offers:
+            join = self._join_of(offer.group, request, attempt.wish.client)
+            reply = await self._ask(offer.server, join)
+            while reply.pending and self._here.now() < until_s:
+                await asyncio.sleep(_AGAIN_S)
+                reply = await self._ask(offer.server, join)
+            if reply.shared is not None:
+                got = Got(request, reply.shared, Does.SHARES, offer.server)
+                attempt.joined[request.feature] = got
+                return True
+            attempt.tried.add(offer)
+            if reply.lingering is not None and offer.server != self._here.name:
+                if (
+                    came := self._moves.claim(fields_in(reply.lingering.token), offer.server)
+                ) is not None:
+                    await asyncio.wait([came], timeout=_PENDING_S)
+                return False
+        return False
+
+    async def find(self, request: CheckoutRequest, client: ClientFields, way: Way) -> Way:
+        """The way of a request if it used one of its offers; nothing is granted or moved."""
+        for offer in way.offers:
+            join = structs.replace(self._join_of(offer.group, request, client), dry_run=True)
+            reply = await self._ask(offer.server, join)
+            if reply.shared is not None:
+                return Way(Does.SHARES, reply.shared)
+            if reply.lingering is not None:
+                return Way(Does.REPLACES, reply.lingering, way.demand)
+        return way
+
+    def leave(self, tokens: Sequence[str]) -> None:
+        """Give back, in the background, the shares of a request that is not granted after all."""
+        if tokens:
+            self._returns.pass_on({token: fields_in(token) for token in tokens}, set())
+
+    def _join_of(self, group: str, request: CheckoutRequest, client: ClientFields) -> _Join:
+        names = self._uses.sharing.names(request.feature, request.client)
+        return _Join(group, request.feature, request.count, client, details_of(request), names)
+
+    # -- heartbeats -------------------------------------------------------------------------
+
+    def forwards(self, feature: str, server: str) -> bool:
+        """Whether heartbeats for a feature's checkouts at another server are forwarded there."""
+        state = self._here.state
+        stays = state.servers[server].may_grant and server in self._here.status().connected
+        return self._uses.sharing.shares(feature) and publishes(state) and stays
+
+    async def renew(self, server: str, token: str, idle_s: float) -> HeartbeatResult | None:
+        """Forward a heartbeat; None if the server does not answer for this checkout."""
+        return (await self._ask(server, _Renew(token, idle_s))).renewed
+
+    async def merge(self, checkout: Checkout, token: str) -> HeartbeatResult | None:
+        """Move a program from a duplicate seat to the one that its group keeps; None if it stays.
+
+        The duplicate is left to expire, because the program may not get the response.
+        """
+        sharing, fields = self._uses.sharing, fields_in(token)
+        request = CheckoutRequest(checkout.feature, checkout.count, client=sharing.info(fields))
+        for offer in sharing.preferred(checkout):
+            join = self._join_of(offer.group, request, fields.client)
+            shared = (await self._ask(offer.server, join)).shared
+            if shared is not None:
+                sharing.retire(checkout.id)
+                ttl_s = self._here.state.ttl_s
+                return HeartbeatResult(shared.id, "converted", ttl_s, shared.token, offer.server)
+        return None
+
+    # -- between servers --------------------------------------------------------------------
+
+    async def _ask(self, server: str, question: _Join | _Renew) -> _Reply:
+        if server == self._here.name and isinstance(question, _Join):
+            return self._join(question)
+        if not publishes(self._here.state):
+            return _Reply()
+        try:
+            body = QUESTION + _encode(question)
+            return _decode_reply(await self._here.engine.ask(server, body, _ANSWER_S))
+        except (PeerUnreachable, msgspec.MsgspecError):
+            return _Reply()
+
+    async def answer(self, body: bytes, heartbeat: Heartbeat) -> bytes:
+        """Answer another server; `heartbeat` answers this server's own clients."""
+        question = _decode_question(body.removeprefix(QUESTION))
+        if isinstance(question, _Join):
+            return _encode(self._join(question))
+        fields = self._grants.mint.open(question.token)
+        if fields is None or held(self._grants.record, fields.id, fields.client) is None:
+            return _encode(_Reply())
+        result = heartbeat(HeartbeatRequest([question.token], idle=[question.idle_s]))
+        _, answer = result if isinstance(result, tuple) else await result
+        return _encode(_Reply(renewed=None if isinstance(answer, Problem) else answer.results[0]))
+
+    def _join(self, join: _Join) -> _Reply:
+        if self._answers.refusal_to_act() is not None or self._lease.recovering_s():
+            return _Reply()
+        sharing, feature = self._uses.sharing, join.feature
+        seat = sharing.seat(join.group, join.names, join.details[2])
+        if seat is not None and join.dry_run:
+            return _Reply(shared=Held(seat.id, feature, seat.count, "", seat.granted_at_s))
+        if seat is not None:
+            return _Reply(shared=sharing.join(seat, join.client, join.details))
+        lingering = self._uses.lingering.find(feature, join.count, join.client)
+        if lingering is not None:
+            return _Reply(
+                lingering=Held(lingering.id, feature, lingering.count, lingering.token, 0)
+            )
+        queue = self._grants.queues.get(feature)
+        is_searching = queue is not None and (queue.searching or bool(queue.set_aside))
+        is_wanted = is_searching and self._grants.waiting.has_group(join.group)
+        return _Reply(pending=is_wanted or self._uses.offers.is_expected(join.group))

@@ -1,0 +1,207 @@
+"""Finds out what a request would have to wait for now. It changes nothing.
+
+A new request, one that is in the queue, and one that is about to be denied are all judged here, by
+the license, the policy and the counts of that moment.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Sequence
+
+from msgspec import structs
+
+from licraft.core.outcomes import Code
+from licraft.monitoring.queue import WaitReason
+from licraft.server.clients.access_rules import AccessRules
+from licraft.server.clients.admission import Admission
+from licraft.server.clients.answers import Answers
+from licraft.server.clients.attempt import Attempt, Refused
+from licraft.server.clients.quotas import Quotas, Room
+from licraft.server.clients.steps import Steps
+from licraft.server.clients.uses import Uses
+from licraft.server.clients.ways import Does, Way
+from licraft.server.log.here import Here
+from licraft.server.seats.grants import MAX_CHECKOUTS, Grants
+from licraft.server.seats.offers import Offer
+from licraft.server.seats.owners import is_named
+from licraft.server.seats.quota_claims import LOCAL
+from licraft.server.seats.token_fields import ClientFields
+from licraft.server.seats.waiters import Order, Standing, Waiter
+from licraft.wire import CheckoutRequest, Problem
+
+Ways = list[tuple[CheckoutRequest, Way]]
+"""The requests of a wish, each with the way in which it gets its seats."""
+
+_READY_TOGETHER = 32
+"""How many requests for the same several features are ready at a time.
+
+Each moves to the queue of whichever feature has no seats. The others stay behind them.
+"""
+
+
+class Standings:
+    """Judges the requests at one server."""
+
+    def __init__(
+        self,
+        here: Here,
+        grants: Grants,
+        admission: Admission,
+        answers: Answers,
+        rules: AccessRules,
+        steps: Steps,
+        uses: Uses,
+    ) -> None:
+        self._here = here
+        self._grants = grants
+        self._admission = admission
+        self._answers = answers
+        self._rules = rules
+        self._steps = steps
+        self._uses = uses
+        self._quotas = Quotas(here.replicated, grants.waiting.claims, steps)
+
+    def review(self, attempt: Attempt) -> Standing | None:
+        """What a wish waits for; None if it needs no free seat, or is refused for good."""
+        ways = self.ways(attempt)
+        if not isinstance(ways, tuple):
+            return self.standing(attempt, ways)
+        request, refusal = ways
+        if not refusal.opens:
+            return None
+        feature, place = request.feature, self._rules.place(request.feature, request.client)
+        return Standing(feature, request.count, place, WaitReason.HOURS, (feature, "closed"))
+
+    # -- ways -------------------------------------------------------------------------------
+
+    def ways(self, attempt: Attempt) -> Ways | Refused:
+        """How each request gets its seats, or the first that is refused."""
+        wish = attempt.wish
+        if (refusal := self._answers.refusal()) is not None:
+            return wish.parts[0], refusal
+        if len(self._grants.record) >= MAX_CHECKOUTS:
+            return wish.parts[0], self._admission.denial(Code.OVERLOADED, wish.parts[0])
+        found = []
+        for part in wish.parts:
+            request = self._with_id(part, wish.client)
+            way = self._admission.admit(
+                request,
+                wish.client,
+                request.id or "",
+                counted=True,
+                instead_of=wish.instead_of,
+                shares=wish.shares,
+                returns=wish.returns,
+            )
+            if isinstance(way, Problem):
+                return request, way
+            if request.feature in attempt.joined:
+                way = Way(Does.JOINS)
+            elif offers := self._untried(attempt, way):
+                way = Way(Does.JOINS, offers=offers)
+            elif way.takes and request.count > self._in_service(request.feature):
+                return request, self._admission.denial(Code.NO_SEATS, request)
+            found.append((request, way))
+        return found
+
+    def _in_service(self, feature: str) -> int:
+        return self._here.state.table.features[feature].deployed
+
+    def _with_id(self, request: CheckoutRequest, client: ClientFields) -> CheckoutRequest:
+        """Give a request the id that its checkout would get now."""
+        id, job, feature = request.id or "", request.booking, request.feature
+        if job and self._steps.has_booked(job, feature):
+            id = self._steps.id_for(job, id)
+        if not is_named(client):
+            id = self._grants.id_for(id, feature, request.count, client)
+        return request if id == request.id else structs.replace(request, id=id)
+
+    def _untried(self, attempt: Attempt, way: Way) -> tuple[Offer, ...]:
+        """The offers that a request should try before it takes a free seat.
+
+        Before a denial it asks every server: an offer may be on its way.
+        """
+        offers = list(way.offers)
+        if attempt.is_last and not attempt.timeouts.resumes:
+            servers = [server.name for server in self._here.state.servers.values() if server.acts]
+            offers += [Offer(server, group, 0) for group in way.groups for server in servers]
+        return tuple(offer for offer in offers if offer not in attempt.tried)
+
+    # -- quotas and seats -------------------------------------------------------------------
+
+    def standing(self, attempt: Attempt, ways: Ways) -> Standing | None:
+        """The standing of a wish whose requests are admitted; None if they need no free seat."""
+        waiter, rooms = attempt.waiter, {}
+        for request, way in ways:
+            is_counted = request.id in attempt.counted
+            room = rooms[request.feature] = (
+                Room() if is_counted else self.room(waiter, request, way)
+            )
+            if room.blocker is not None:
+                return self._in_queue(attempt, ways, request, room)
+        needed = [request for request, way in ways if way.takes]
+        if not needed:
+            return None
+        # It stays in the queue in which seats are collected for it, as long as it is short of them.
+        short = [request for request in needed if self.is_short(waiter, request)] or needed
+        request = next((r for r in short if r.feature == waiter.standing.feature), short[0])
+        room = rooms[request.feature]
+        if len(needed) > 1:
+            together = LOCAL + " ".join(each.feature for each in needed)
+            ahead = self._grants.waiting.claims.ahead(together, self.order(waiter, request))
+            if ahead >= _READY_TOGETHER * max(each.count for each in needed):
+                room = Room((together,), together)
+            else:
+                room = Room((*room.quotas, together))
+        return self._in_queue(attempt, ways, request, room)
+
+    def room(self, waiter: Waiter, request: CheckoutRequest, way: Way) -> Room:
+        """Check the quotas of one request."""
+        order = self.order(waiter, request)
+        return self._quotas.room(request, way, order, overtakes=self._overtakes(request))
+
+    def is_contested(self, waiter: Waiter, request: CheckoutRequest, room: Room) -> bool:
+        """Whether an earlier request waits for the quota that blocks this one."""
+        return self._quotas.is_contested(room, self.order(waiter, request))
+
+    def is_short(self, waiter: Waiter, request: CheckoutRequest) -> bool:
+        """Whether this server has too few seats for a request, or keeps them for an earlier one."""
+        queue = self._grants.queue(request.feature)
+        if request.count > self._grants.grantable(queue) or self._here.now() < queue.paused_until_s:
+            return True
+        is_behind = bool(queue.ready) and queue.ready[0].order < self.order(waiter, request)
+        return is_behind and queue.ready[0] is not waiter and not self._overtakes(request)
+
+    def order(self, waiter: Waiter, request: CheckoutRequest) -> Order:
+        """The position of a request in the queue of its feature."""
+        place = self._rules.place(request.feature, request.client)
+        return self._grants.waiting.order(waiter, place)
+
+    def _overtakes(self, request: CheckoutRequest) -> bool:
+        return self._rules.may_overtake(request.feature, request.count, request.client)
+
+    def _in_queue(
+        self, attempt: Attempt, ways: Ways, request: CheckoutRequest, room: Room
+    ) -> Standing:
+        """The standing of a wish in the queue of one of its features."""
+        return Standing(
+            request.feature,
+            request.count,
+            self._rules.place(request.feature, request.client),
+            room.reason,
+            room.blocker,
+            room.quotas if attempt.wish.wait_s else (),
+            self._groups(ways),
+            self._overtakes(request),
+        )
+
+    def _groups(
+        self, ways: Sequence[tuple[CheckoutRequest, Way]]
+    ) -> tuple[tuple[str, Hashable], ...]:
+        """The groups of a wish, each with all else that decides which of their seats it can use."""
+        features = tuple(request.feature for request, _ in ways)
+        return tuple(
+            (group, (features, request.count, request.version, self._uses.spelling(request)))
+            for request, way in ways
+            for group in way.groups
+        )
