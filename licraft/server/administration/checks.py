@@ -69,7 +69,16 @@ class Checks:
         self._admission = admission
 
     async def check(
-        self, feature: str, count: int, version: str, user: str, host: str, project: str = ""
+        self,
+        feature: str,
+        count: int,
+        version: str,
+        user: str,
+        host: str,
+        project: str = "",
+        app: str = "",
+        display: str = "",
+        id: str = "",
     ) -> Check | Problem:
         """Whether `user` on `host` would be granted `count` seats now.
 
@@ -77,7 +86,7 @@ class Checks:
         """
         if (refusal := self._answers.refusal()) is not None:
             return refusal
-        client = ClientInfo(user=user, host=host, project=project)
+        client = ClientInfo(id, user, host, app=app, project=project, display=display)
         request = CheckoutRequest(feature, count, version=version or None, client=client)
         check = await self._check(request, client)
         if isinstance(check, Check):
