@@ -207,6 +207,8 @@ FIELDS = {
     "incarnation": "How often the server has come up",
     "lease_remaining": "For how many seconds the answering server may act; null for others",
     "clock": "The time by which licenses start and expire",
+    "set_back": "By how many seconds the pool's clock was set back",
+    "ahead": "By how many seconds the pool's clock is still ahead of this server's, if by much",
     "records": "The changes by administrators",
     "number": "Counts the records of a pool",
     "time": "When it happened, in UTC",
