@@ -516,6 +516,8 @@ class ClockAnswer(Struct):
 
     clock: str
     index: int
+    set_back: int | None = None  # seconds; None from an earlier release
+    ahead: int = 0  # seconds by which it still contradicts the server's clock
 
 
 class LeaderRequest(Struct, forbid_unknown_fields=True):

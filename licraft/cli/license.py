@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -32,6 +32,7 @@ from licraft.cli.common.output import (
 from licraft.cli.common.types import Part
 from licraft.cli.seats import checked
 from licraft.errors import ClientError, Denied, LicenseError, PoolUnavailable
+from licraft.values import shown_duration
 from licraft.wire import CodeView
 
 if TYPE_CHECKING:
@@ -183,8 +184,13 @@ def verify(
     click.echo(f"{shown(file)}: good, number {read.sequence}, for {_pool(read)}")
     click.echo()
     print_table(_COLUMNS, codes, _SPARE)
-    if name:
-        _warn_of_other_pools(codes, name)
+    _warn_of_other_pools(codes, name or "")
+    bound = [code.feature for code in codes if code.pool_key and code.status != "other_pool"]
+    if bound and pool_key is None:
+        say(
+            f"the codes for {listed(sorted({*bound}))} are bound to a pool key, which was not"
+            " checked: give --pool-key, as `licraft license request` prints it"
+        )
 
 
 _yes_option = click.option(
@@ -313,7 +319,17 @@ def set_clock(pool: PoolOptions) -> None:
     """
     with pool.client() as client:
         answer = client.set_clock()
-    pool.print(answer, f"the pool's clock says {printable(answer.clock)}")
+    text = f"the pool's clock says {printable(answer.clock)}"
+    if answer.set_back:
+        text += f": it was set back by {shown_duration(answer.set_back)}"
+    elif answer.set_back == 0:
+        text += ": nothing was changed"
+    pool.print(answer, text)
+    if answer.ahead:
+        say(
+            f"it is still {shown_duration(answer.ahead)} ahead of this server's clock, and only its"
+            " jumps of the last 7 days can be undone: if the server's clock is wrong, correct that"
+        )
 
 
 @license.command()
@@ -357,7 +373,13 @@ def diff(pool: PoolOptions, files: tuple[str, ...]) -> None:
             click.echo(f"{printable(name)}: {what}, SHA-256 {file.sha256[:12]}...")
         if rows:
             click.echo()
-            columns = {heading: itemgetter(key) for key, heading in _DIFFERENCE.items()}
+            columns: dict[str, Callable[[dict[str, object]], object]] = {
+                heading: itemgetter(key) for key, heading in _DIFFERENCE.items()
+            }
+            # Two codes may differ in nothing else; the beginning tells keys apart.
+            columns["POOL KEY"] = lambda row: row["pool_key"] and f"{row['pool_key']:.8}..."
+            if not any(row["pool_key"] for row in rows):
+                del columns["POOL KEY"]
             print_table(columns, rows, ("STARTS", "POOL", "VERSION", "THRESHOLD"))
         else:
             click.echo("both have the same codes")
@@ -383,6 +405,7 @@ _DIFFERENCE = {
     "starts": "STARTS",
     "expires": "EXPIRES",
     "pool": "POOL",
+    "pool_key": "POOL KEY",
     "distribution": "DISTRIBUTION",
     "threshold": "THRESHOLD",
 }
@@ -441,11 +464,18 @@ def _lacking(one: NamedFile, other: NamedFile) -> Iterator[dict[str, object]]:
 
 
 def _warn_of_other_pools(codes: Iterable[CodeView], pool: str) -> None:
-    """Say which seats of an installed file do not count, since their code is for another pool."""
+    """Say which seats of a file do not count, since their code is for another pool."""
     for code in codes:
-        if code.status == "other_pool":
-            whose = f"the pool `{code.pool}`" if code.pool != pool else "the key of another pool"
-            say(f"{code.feature} is for {whose}, not for `{pool}`: {code.count} seats do not count")
+        if code.status != "other_pool":
+            continue
+        if code.pool in (None, pool):
+            cause = "is bound to the key of another pool"
+        elif pool:
+            cause = f"is for the pool `{code.pool}`, not for `{pool}`"
+        else:
+            cause = f"is only for the pool `{code.pool}`, and --pool was not given"
+        do = "does" if code.count == 1 else "do"
+        say(f"{code.feature} {cause}: {seats(code.count)} {do} not count")
 
 
 def _replaced(codes: Iterable[CodeView], new: Container[str] | None = None) -> Iterator[str]:

@@ -125,6 +125,17 @@ def test_codes_for_another_pool_s_key_grant_nothing_here(pool):
     assert statuses == {"cad": "valid", "sim": "other_pool"}
 
 
+def test_a_binding_to_another_key_is_named_as_the_cause_of_lost_seats(pool, tmp_path):
+    code = read_code(bound_code(pool, PoolKey("77" * 32).public), [pool.vendor.public])
+    file = tmp_path / "new.lic"
+    file.write_text(write_license_file(None, 99, [code]))
+    compared = pool.licraft("license", "diff", str(file)).stdout
+    assert f"cad: code {code.id} is bound to the key of another pool" in compared
+    assert f"{code.pool_key[:8]}..." in compared
+    installed = pool.licraft("license", "install", str(file)).stderr
+    assert "cad is bound to the key of another pool: 30 seats do not count" in installed
+
+
 def test_the_same_key_is_told_by_every_server_and_after_a_restart(pool):
     told = {name: request_of(pool, name) for name in pool.names}
     assert len({json.dumps(answer) for answer in told.values()}) == 1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from datetime import date, timedelta
 from itertools import islice, pairwise
 
@@ -48,6 +48,7 @@ def preview(
     mine = [
         code for code in new.codes if code.status(pool, today, key) is not CodeStatus.OTHER_POOL
     ]
+    lines += islice(_of_other_pools(state, new, known), _TOLD)
     lines += islice(adding_up(mine, today, known), _TOLD)
     lines += islice(_alike(before, after), _TOLD)
     return LicensePreview([*lines, *_new_doubts(state, today, before, after)], bool(less))
@@ -59,6 +60,16 @@ def in_use(state: PoolState) -> Counter[str]:
     for server in state.servers.values():
         found.update(server.in_use)
     return found
+
+
+def _of_other_pools(state: PoolState, new: LicenseFile, known: Container[str]) -> Iterator[str]:
+    """Name the new codes that this pool cannot use, which may be why seats are lost."""
+    for code in new.codes:
+        status = code.status(state.pool, state.pool_day, state.pool_key)
+        if status is CodeStatus.OTHER_POOL and code.code not in known:
+            by_key = code.pool in (None, state.pool)
+            whose = "the key of another pool" if by_key else f"the pool `{code.pool}`"
+            yield f"{code.feature}: code {code.id} is bound to {whose}, and grants no seats here"
 
 
 def _alike(before: Iterable[str], after: Iterable[str]) -> Iterator[str]:

@@ -4,6 +4,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
 from click.testing import CliRunner
 
 from licraft.cli.main import cli
@@ -61,6 +62,26 @@ def test_seats_for_another_pool_are_named_when_a_file_is_verified(tmp_path):
     assert result.stderr == (
         "licraft: cad is for the pool `ACME`, not for `acme`: 9 seats do not count\n"
     )
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        (["--pool", "acme"], "cad are bound to a pool key, which was not checked"),
+        (["--pool-key", 43 * "B"], "cad is bound to the key of another pool: 1 seat does not"),
+        (["--pool-key", 43 * "A"], ""),
+    ],
+)
+def test_a_binding_to_a_pool_key_is_named_when_a_file_is_verified(tmp_path, options, said):
+    write_keys(tmp_path)
+    key = load_private_key(tmp_path / "vendor.key")
+    code = read_code(make_code(key, feature="cad", count=1, pool_key=43 * "A"), [key.public])
+    path = tmp_path / "a.lic"
+    path.write_text(write_license_file(None, 1, [code]))
+    words = ["license", "verify", str(path), "--pub", str(tmp_path / "vendor.pub"), *options]
+    errors = CliRunner().invoke(cli, words).stderr
+    assert said in errors
+    assert bool(said) == bool(errors)
 
 
 def test_files_of_the_same_codes_do_not_differ(tmp_path):
