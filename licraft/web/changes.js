@@ -84,7 +84,12 @@ export function askToDrain({ name, state }) {
 
 /** Set the pool's clock by that of the server that answers. */
 export function askToSetClock(server) {
-  const act = call("POST", "v1/clock", { said: `The pool's clock is set by that of ${server}.` });
+  const act = async () => {
+    const { set_back, ahead } = await ask("v1/clock", { method: "POST" });
+    if (set_back === 0) return { said: "Nothing was changed: the pool's clock has no recent jump to undo." };
+    if (ahead) return { said: `The pool's clock was set back as far as allowed. It is still ahead of that of ${server}.` };
+    return { said: `The pool's clock is set by that of ${server}.` };
+  };
   open(
     () => html`<${Change} title=${`Set the pool's clock by that of ${server}?`} does="Set it" act=${act}>
       <p>Do this only if the clock of ${server} is right: it says ${moment()}. Licenses start and end by it.</p>

@@ -30,7 +30,7 @@ export const TOPICS = new Map([
 
 /** The pool's clock can only be set back, and only by that of the server that is asked. */
 function clock(line) {
-  const may = mayChange() && line.about === pool.value.server && line.code === "pool_clock_ahead";
+  const may = mayChange() && line.about === pool.value.server && line.code === "pool_clock_ahead" && line.fix;
   return may ? html`<button onClick=${() => askToSetClock(line.about)}>Set the clock</button>` : server(line);
 }
 

@@ -49,9 +49,11 @@ async def restart(pool: InProcessPool):
     await pool.until(pool.serving)
 
 
-async def set_clock(pool: InProcessPool, at: str) -> None:
+async def set_clock(pool: InProcessPool, at: str) -> ClockAnswer:
     """Do as `licraft license set-clock`."""
-    assert isinstance(await pool.server(at).set_clock(), ClockAnswer)
+    answer = await pool.server(at).set_clock()
+    assert isinstance(answer, ClockAnswer)
+    return answer
 
 
 @pytest.mark.parametrize("servers", [1, 2, 3])
@@ -141,7 +143,9 @@ async def test_an_administrator_sets_the_pool_clock_right(servers):
         assert (await refused(pool, "alpha")).code == "not_licensed"
         jump(pool, -YEAR_S)
         assert trouble(pool, "alpha", "365d ahead of alpha's")
-        await set_clock(pool, "alpha")
+        assert trouble(pool, "alpha", "set-clock")
+        answer = await set_clock(pool, "alpha")
+        assert (answer.set_back, answer.ahead) == (pytest.approx(YEAR_S, abs=120), 0)
         assert 0 <= off_s(pool) < 120
         await take(pool, "alpha")
         await pool.advance(2 * BELIEVED_AFTER_S)
@@ -159,6 +163,9 @@ async def test_clocks_set_back_do_not_bring_an_expired_license_back():
             await pool.advance(1.2)
         assert (await refused(pool, "alpha")).code == "not_licensed"
         jump(pool, -10 * DAY_S)
-        await set_clock(pool, "alpha")
+        assert trouble(pool, "alpha", "cannot be set back")
+        assert not trouble(pool, "alpha", "set-clock")
+        answer = await set_clock(pool, "alpha")
+        assert (answer.set_back, answer.ahead) == (0, pytest.approx(10 * DAY_S, abs=120))
         await pool.advance(2 * BELIEVED_AFTER_S)
         assert (await refused(pool, "alpha")).code == "not_licensed"

@@ -61,6 +61,11 @@ def set_back(state: PoolState, command: SetClock, events: list[Event]) -> Outcom
     return Outcome(Effect.DONE, ahead_s - left)
 
 
+def can_set_back(state: PoolState) -> bool:
+    """Whether the pool clock has made a jump that can still be undone."""
+    return bool(_recent(state))
+
+
 def _remember_jump(state: PoolState, step_s: int) -> None:
     """Remember by how much a step is longer than any between two renewals of a lease."""
     jump_s = step_s - int(state.lease_s) - _LONGEST_STEP_S

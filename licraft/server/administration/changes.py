@@ -189,7 +189,9 @@ class Changes:
         outcome = await self.commit(SetClock(self._time.wall_s))
         if isinstance(outcome, Problem):
             return outcome
-        return ClockAnswer(iso(self._here.state.time_s), self._here.state.index)
+        state = self._here.state
+        ahead_s = round(-self._time.behind_s()) if self._time.ahead() else 0
+        return ClockAnswer(iso(state.time_s), state.index, outcome.count, ahead_s)
 
     async def _install(self, install: Callable[[], Awaitable[int]]) -> Installed | Problem:
         refusal = await self._refusal()

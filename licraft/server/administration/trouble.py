@@ -6,9 +6,11 @@ import hashlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import date
 
+from msgspec import structs
 from msgspec.structs import replace
 
 from licraft.clock import iso
+from licraft.core.rules.pool_clock import can_set_back
 from licraft.monitoring.alerts import Value, alert, unique
 from licraft.pool_bodies import Concern
 from licraft.server.administration import license_alerts
@@ -177,11 +179,14 @@ class Trouble:
             return
         clock, offset = iso(self._here.state.time_s), _span(abs(time.behind_s()))
         if time.ahead():
-            text = (
-                f"the pool's clock says {clock}, {offset} ahead of {me}'s: if {me}'s is right, "
-                "`licraft license set-clock` sets the pool's by it"
+            settable = can_set_back(self._here.state)
+            text = f"the pool's clock says {clock}, {offset} ahead of {me}'s: " + (
+                f"if {me}'s is right, `licraft license set-clock` sets the pool's by it"
+                if settable
+                else f"correct {me}'s. The pool's has not jumped recently, and cannot be set back"
             )
-            yield alert("pool_clock_ahead", text, me, clock=clock, offset=offset)
+            ahead = alert("pool_clock_ahead", text, me, clock=clock, offset=offset)
+            yield ahead if settable else structs.replace(ahead, fix="")
         elif time.behind_s() > _CLOCK_NOTICE_S:
             wait = _span(left_s) if (left_s := time.doubted_for_s()) else ""
             text = (
