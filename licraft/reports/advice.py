@@ -35,7 +35,11 @@ def busiest_of(whole: Wanted, months: Iterable[Wanted], days: int) -> Wanted:
 
 
 def purchase(
-    licensed: int | None, whole: Wanted, months: Sequence[Wanted], days: int
+    licensed: int | None,
+    whole: Wanted,
+    months: Sequence[Wanted],
+    days: int,
+    in_service: int | None = None,
 ) -> tuple[int | None, str]:
     """How many seats to buy for the busiest month, and a sentence that says so.
 
@@ -51,6 +55,8 @@ def purchase(
     elif busiest.requests < LEAST_REQUESTS:
         too_few = f"less than {LEAST_REQUESTS} requests are too few"
     have = f"you have {_seats(licensed)}"
+    if in_service not in (None, licensed):  # An overdraft, for example. Tables show `in_service`.
+        have += f" licensed ({in_service:,} in service)"
     if too_few:
         said = f"{have}, and {busiest.enough:,} were wanted; {too_few} to say how many to buy"
         return None, said if lacking else ""

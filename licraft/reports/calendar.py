@@ -69,7 +69,7 @@ class Calendar:
         enough = _enough(demand)
         whole, months = self._wanted(use, demand)
         whole_days = self._length_ms // (24 * HOUR_MS)
-        buy, advice = purchase(today, whole, months, whole_days)
+        buy, advice = purchase(today, whole, months, whole_days, seats)
         return FeatureUsage(
             feature,
             seats,

@@ -208,3 +208,9 @@ def test_licensed_seats_are_known_back_to_the_first_event_that_did_not_tell_them
     assert mostly(sim, 0, 210) == 1
     assert mostly(seats.history("cam", None), 0, 400) is None
     assert mostly(seats.history("cam", 7), 0, 400) == 7
+
+
+def test_the_advice_tells_licensed_seats_from_those_in_service():
+    """With an overdraft the table above the advice shows more seats than are licensed."""
+    _, sentence = purchase(2, YEAR, [MAY], 365, in_service=4)
+    assert sentence.startswith("you have 2 seats licensed (4 in service); ")
