@@ -20,6 +20,10 @@ for number in (signal.SIGINT, signal.SIGHUP):
     if signal.getsignal(number) is signal.SIG_IGN:
         signal.signal(number, signal.SIG_DFL)
 
+# Clients send the desktop session of whoever runs the tests.
+for name in ("DISPLAY", "WAYLAND_DISPLAY", "SESSIONNAME"):
+    os.environ.pop(name, None)
+
 NICE = 10
 
 

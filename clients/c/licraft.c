@@ -1090,8 +1090,13 @@ enum setting {
     HOST,
     PROJECT,
     DISPLAY,
+    CLIENT_ID,
     SETTINGS
 };
+
+static const char *const setting_names[SETTINGS] = {
+    "servers", "token", "ca_file", "vendor_key", "grace",    "app",
+    "user",    "host",  "project", "display",    "client_id"};
 
 struct client {
     struct client *next;
@@ -1136,6 +1141,12 @@ struct client {
     void (*on_lost)(licraft_seat *, const licraft_error *, void *);
     void *context;
 };
+
+/* The id that servers know a client by: the one that it shares with others, or its random one. */
+static const char *id_of(const struct client *client) {
+    const char *chosen = client->given[CLIENT_ID];
+    return chosen && *chosen ? chosen : client->id;
+}
 
 static double least(double one, double other) {
     return one < other ? one : other;
@@ -3308,7 +3319,10 @@ static char *checkout_of(struct client *client, struct wish *wish, struct server
     if (wish->instead_of && !wish->older) put(&body, ",'instead_of':?", wish->instead_of);
     put(&body, ",'client':");
     add(&body, client->about);
-    add(&body, "}");
+    for (int i = PROJECT; i <= DISPLAY && !wish->older; i++)
+        if (client->given[i] && *client->given[i])
+            put(&body, ",?:^", setting_names[i], client->given[i]);
+    add(&body, "}}");
     return body.data;
 }
 
@@ -3399,7 +3413,8 @@ static enum meaning take(struct line *line, struct wish *wish, struct server *se
 static int is_older(const licraft_error *why) {
     return why->code == LICRAFT_INVALID &&
            (strstr(why->text, "`waited`") || strstr(why->text, "`booking`") ||
-            strstr(why->text, "`instead_of`"));
+            strstr(why->text, "`instead_of`") || strstr(why->text, "`project`") ||
+            strstr(why->text, "`display`"));
 }
 
 /* Ask one server for the seats, and wait in its queue as long as the program would. */
@@ -3474,10 +3489,13 @@ static void note_place(struct claim *claim, const struct wish *wish, const char 
     }
 }
 
+#define URL_SAFE "0123456789abcdef" /* enough for a random id; anything else may be encoded */
+
 /* Ask for the place in the queue now and then, beside the request that waits there. */
 static void watch_queue(struct line *line, struct server *server) {
     struct wish *wish = line->with;
-    char path[NONCE_SIZE + 20];
+    const char *id = id_of(line->client);
+    char path[1600] = "/v1/queue?id="; /* for 128 characters of UTF-8, percent-encoded */
     if (wish->place.done) {
         lock();
         struct claim *claim = live_claim(wish->claim);
@@ -3487,7 +3505,9 @@ static void watch_queue(struct line *line, struct server *server) {
     }
     if (clock_s() < wish->place_at) return;
     wish->place_at = clock_s() + PLACE_S;
-    snprintf(path, sizeof path, "/v1/queue?id=%s", line->client->id);
+    for (size_t at = strlen(path); *id && at + 4 < sizeof path; id++)
+        at += (size_t)snprintf(path + at, 4, strchr(URL_SAFE, *id) ? "%c" : "%%%02X",
+                               (unsigned char)*id);
     request_end(line, &wish->place);
     request_begin(line, &wish->place, server, path, NULL, 0);
 }
@@ -4642,10 +4662,6 @@ static void hand_over(licraft_report *report, licraft_report *into) {
 
 /* ---- Settings ---- */
 
-static const char *const setting_names[SETTINGS] = {"servers", "token",  "ca_file", "vendor_key",
-                                                    "grace",   "app",    "user",    "host",
-                                                    "project", "display"};
-
 /* Keep a setting until the client starts. Returns a code; the client keeps its first fault. */
 static int set(struct client *client, const char *name, const char *value) {
     licraft_error *fault = client->fault.code ? NULL : &client->fault;
@@ -4723,6 +4739,17 @@ static void add_user(struct text *text) {
     add_account(text);
 }
 
+/* The user's desktop session, by the same rules as in the Python client. */
+static void add_display(struct text *text) {
+    if (add_variable(text, "LICRAFT_DISPLAY")) return;
+    if (add_variable(text, "DISPLAY")) { /* `:10.0` and `:10.1` are screens of the display `:10` */
+        char *number = text->data ? strrchr(text->data, ':') : NULL;
+        if (number) number[strcspn(number, ".")] = 0;
+    } else if (!add_variable(text, "WAYLAND_DISPLAY")) {
+        add_variable(text, "SESSIONNAME");
+    }
+}
+
 /* Ask the system for the settings that the program has not given. Returns 0 without memory. */
 static int complete(struct client *client) {
     struct text found[SETTINGS] = {{0}}, booking = {0}, folder = {0}, about = {0};
@@ -4735,16 +4762,17 @@ static int complete(struct client *client) {
     if (!given[USER]) add_user(&found[USER]);
     if (!given[HOST]) add_host(&found[HOST]);
     if (!given[PROJECT] && !client->plain) add_variable(&found[PROJECT], "LICRAFT_PROJECT");
+    if (!given[APP]) add_variable(&found[APP], "LICRAFT_APP");
+    if (!given[DISPLAY]) add_display(&found[DISPLAY]);
+    if (!given[CLIENT_ID]) add_variable(&found[CLIENT_ID], "LICRAFT_CLIENT_ID");
     for (int i = 0; i < SETTINGS; i++) {
         if (!given[i]) given[i] = found[i].data;
         good &= !found[i].failed;
     }
     if (!good) return 0;
-    put(&about, "{'id':?,'user':^,'host':^,'app':^,'pid':#", client->id, given[USER], given[HOST],
-        given[APP] ? given[APP] : "", (double)this_process());
-    for (int i = PROJECT; i <= DISPLAY; i++) /* servers of version 0.1 refuse these */
-        if (given[i] && *given[i]) put(&about, ",?:^", setting_names[i], given[i]);
-    add(&about, "}");
+    /* `checkout_of` adds the members that servers of version 0.1 refuse, and the closing brace. */
+    put(&about, "{'id':^,'user':^,'host':^,'app':^,'pid':#", id_of(client), given[USER],
+        given[HOST], given[APP] ? given[APP] : "", (double)this_process());
     add_variable(&booking, "LICRAFT_BOOKING");
     if (!add_variable(&folder, "LICRAFT_OFFLINE")) add_folder(&folder);
     client->about = about.data, client->booking = booking.data, client->folder = folder.data;

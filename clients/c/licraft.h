@@ -105,7 +105,11 @@ LICRAFT_API licraft_client *licraft_new(void);
        ca_file      certificate authorities (PEM) for https; without this and `servers`: the file
                     in LICRAFT_CA; else the system's
        grace        for how many seconds to ask for a new seat when the time of one has run out
-       app, user, host, project, display   for administrators and policies
+       app, user, host, project, display   for administrators, policies and shared seats. The
+                    defaults are LICRAFT_APP, the system's user and host, LICRAFT_PROJECT, and
+                    LICRAFT_DISPLAY or the desktop session
+       client_id    a secret of all programs that share a seat by `share=id`; else
+                    LICRAFT_CLIENT_ID; else random
 
    Returns LICRAFT_OK or LICRAFT_INVALID. There is no need to look: after a wrong name or value each
    request is refused, with the reason. */

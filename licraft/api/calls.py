@@ -360,7 +360,7 @@ _VIEWS = (
             parameters.get("version", ""),
             parameters.get("user", ""),
             parameters.get("host", ""),
-            parameters.get("project", ""),
+            *(parameters.get(name, "") for name in ("project", "app", "display", "id")),
         ),
         answers={200: Check},
         problems=_SENT_ELSEWHERE,
@@ -371,6 +371,9 @@ _VIEWS = (
             Parameter("user", "query", ShortText, "For this user", "ann"),
             Parameter("host", "query", ShortText, "For this machine", "ws12"),
             Parameter("project", "query", ShortText, "For this project", "bridge"),
+            Parameter("app", "query", ShortText, "For this program", "cad.exe"),
+            Parameter("display", "query", ShortText, "For this display", ":10"),
+            Parameter("id", "query", ShortText, "For this `client.id`, with `share=id`", "5f0c"),
         ),
     ),
     Call(

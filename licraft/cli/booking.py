@@ -11,7 +11,8 @@ import click
 from licraft.cli.common.checking_out import explained
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, listed, print_json, print_table, say, seats
-from licraft.cli.common.types import Count, Duration, by_name
+from licraft.cli.common.types import Duration
+from licraft.cli.common.wanted import read_wanted
 from licraft.cli.slurm_jobs import slurm_job
 from licraft.errors import NoSeatsAvailable
 from licraft.values import shown_duration
@@ -118,7 +119,7 @@ def make(
     licraft booking make 4711 cad=2 sim=1 --for 2h
     licraft booking make monday cad=10 --from 2026-12-28T08:00 --for 9h
     """
-    wanted = by_name(map(_wanted, features))
+    wanted = read_wanted(features)
     with pool.client() as client:
         try:
             made = client.book(job, wanted, lasts, begins, wait, user)
@@ -160,7 +161,7 @@ def change(
     """
     if not features and until is None:
         raise click.UsageError("say which seats, as in cad=3, or --until when")
-    wanted = by_name(_wanted(text, least=0) for text in features)
+    wanted = read_wanted(features, least=0)
     with pool.client() as client:
         try:
             changed = client.change_booking(job, wanted, until, wait, user)
@@ -210,16 +211,6 @@ def _told(job: BookingView) -> str:
     held = listed([seats(each.count, each.name) for each in job.features])
     begins = "" if job.state == "booked" else f" from {_time(job.begins or '')}"
     return f"job {job.id} {'gets' if begins else 'has'} {held}{begins} until {_time(job.until)}"
-
-
-def _wanted(text: str, least: int = 1) -> tuple[str, int]:
-    """The feature and the seats of `cad=2`; `cad` is one seat."""
-    name, equals, count = text.rpartition("=")
-    if not equals:
-        return text, 1
-    if "=" in name:
-        raise click.BadParameter(f"{text!r}: write a space between features, as in cad=2 sim=1")
-    return name.strip(), Count(least).convert(count, None, None)
 
 
 def _next(time: datetime) -> datetime:

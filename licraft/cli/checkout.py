@@ -2,68 +2,92 @@
 
 from __future__ import annotations
 
-import threading
+from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING
 
 import click
 
 from licraft.cli.common.checking_out import check_out
+from licraft.cli.common.denials import report_failure
 from licraft.cli.common.failures import DENIED, OK
-from licraft.cli.common.holding import LOOK_S, as_json, loss_of, seats_of, signals_exit
+from licraft.cli.common.holding import LOOK_S, as_json, seats_of, signals_exit, tell_loss
 from licraft.cli.common.options import PoolOptions, pool_options, seat_options
 from licraft.cli.common.output import say
+from licraft.cli.common.wanted import with_wanted
+from licraft.errors import ClientError
 
 if TYPE_CHECKING:
-    from licraft.client import Seat
+    from licraft.client import Seat, Seats
 
 
 @click.command()
-@click.argument("feature")
+@click.argument("feature", metavar="FEATURE[=N]")
+@click.argument("more", metavar="[FEATURE[=N]]...", nargs=-1)
 @seat_options
 @pool_options
-def checkout(pool: PoolOptions, feature: str, count: int, wait: float, version: str | None) -> int:
+def checkout(
+    pool: PoolOptions,
+    feature: str,
+    more: tuple[str, ...],
+    count: int,
+    wait: float,
+    version: str | None,
+) -> int:
     """Check out seats and hold them until Ctrl-C.
 
-    Ctrl-C or SIGTERM checks them in, with exit status 0. Exit status 1 if the pool denies
-    them, or if they are lost while they are held.
+    Of several features it gets all seats or none. Ctrl-C or SIGTERM checks them in, with exit
+    status 0. Exit status 1 if the pool denies them, or if one is lost while they are held.
 
     \b
     licraft checkout cad
     licraft checkout cad -n 2 --wait 60
+    licraft checkout cad=2 sim=1
     """
-    lost = threading.Event()
+    try:
+        return with_wanted(
+            pool, [feature, *more], count, lambda wanted: _hold(pool, wanted, wait, version)
+        )
+    except ClientError as error:
+        return report_failure(error, as_json=pool.as_json)
+
+
+def _hold(pool: PoolOptions, wanted: dict[str, int], wait_s: float, version: str | None) -> int:
+    lost: SimpleQueue[Seat] = SimpleQueue()
     with (
         pool.client() as client,
         signals_exit(),
-        check_out(client, feature, count, wait, version, lambda _: lost.set()) as seat,
+        check_out(client, wanted, wait_s, version, lost.put) as seats,
     ):
         try:
-            _show(pool, seat)
-            _wait_until_lost(seat, lost)
+            _show(pool, seats)
+            seat = _wait_until_lost(seats, lost)
         except (KeyboardInterrupt, SystemExit):
             return OK
-        say(loss_of(seat))
+        tell_loss(seat, pool.as_json)
         return DENIED
 
 
-def _show(pool: PoolOptions, seat: Seat) -> None:
-    if pool.as_json:
-        click.echo(as_json(seat))
-    else:
+def _show(pool: PoolOptions, seats: Seats) -> None:
+    for seat in seats.values():
         where = f"offline until {seat.until}" if seat.offline else f"at {seat.server}"
-        click.echo(f"holding {seats_of(seat)} {where}, id {seat.id}")
+        text = f"holding {seats_of(seat)} {where}, id {seat.id}"
+        click.echo(as_json(seat) if pool.as_json else text)
+    if not pool.as_json:
         say("Ctrl-C checks them in")
 
 
-def _wait_until_lost(seat: Seat, lost: threading.Event) -> None:
-    """Wait for the loss; meanwhile say when no server answers, and when one does again."""
-    before = str(seat.state)
-    while not lost.wait(LOOK_S):
-        if seat.offline:  # `check_out` has them told when its end is near.
-            continue
-        state = str(seat.state)
-        if state != before and state == "suspended":
-            say(f"no license server answers: the seats are good for {seat.remaining:.0f} s more")
-        elif state != before and state == "held":
-            say(f"{seat.server} has renewed the seats")
-        before = state
+def _wait_until_lost(seats: Seats, lost: SimpleQueue[Seat]) -> Seat:
+    """Return the first lost seat; meanwhile say when no server answers, and when one does again."""
+    online = [seat for seat in seats.values() if not seat.offline]  # `check_out` warns of others.
+    was_suspended = False
+    while True:
+        with suppress(Empty):
+            return lost.get(timeout=LOOK_S)
+        states = {str(seat.state) for seat in online}
+        if "suspended" in states and not was_suspended:
+            was_suspended, left_s = True, min(seat.remaining for seat in online)
+            say(f"no license server answers: the seats are good for {left_s:.0f} s more")
+        elif states == {"held"} and was_suspended:
+            was_suspended = False
+            say(f"{online[0].server} has renewed the seats")

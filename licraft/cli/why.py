@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import click
 
 from licraft.cli.common.failures import DENIED, OK
-from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.options import PoolOptions, display_option, pool_options
 from licraft.cli.common.output import Columns, fitted, print_json, print_table, seats, since
 from licraft.cli.common.place import place_text
 from licraft.cli.common.types import Count
@@ -34,6 +34,7 @@ _HOLDERS: Columns[AuthorizationView] = {
 @click.option("--version", metavar="V", help="The version of the program that needs them.")
 @click.option("--user", metavar="USER", help="Ask for this user; default: you.")
 @click.option("--host", metavar="HOST", help="Ask for this machine; default: this one.")
+@display_option
 @pool_options
 def why(
     pool: PoolOptions,
@@ -42,6 +43,7 @@ def why(
     version: str | None,
     user: str | None,
     host: str | None,
+    display: str | None,
 ) -> int:
     """Say whether seats could be had now, and if not, why.
 
@@ -59,7 +61,7 @@ def why(
 
     asker = client_info(user, host, None)
     with pool.client() as client:
-        check = client.check(feature, count, version, asker.user, asker.host)
+        check = client.check(feature, count, version, asker.user, asker.host, display)
     if pool.as_json:
         print_json(check)
         return OK if check.granted else DENIED
@@ -79,6 +81,11 @@ def why(
 
 def answer(check: Check) -> str:
     """The answer in one sentence."""
+    if check.granted and check.reuses:
+        held = seats(check.count, check.feature)
+        if check.reuses == "shared":
+            return f"Yes: the program would share {held} with one that is already running."
+        return f"Yes: {held} {'is' if check.count == 1 else 'are'} still lingering for this user."
     if check.granted:
         are = "is" if check.unused == 1 else "are"
         return f"Yes: {seats(check.unused, check.feature)} {are} free."

@@ -18,7 +18,7 @@ from collections.abc import (
 )
 from contextlib import suppress
 from datetime import datetime
-from functools import update_wrapper
+from functools import partial, update_wrapper
 from inspect import signature
 from typing import Any, TypeVar
 
@@ -81,6 +81,8 @@ class AsyncPoolCalls(ABC):
     """
 
     info: ClientInfo
+    _chosen_id: str | None
+    """The `client_id` that the program shares with others; None if it has a random one."""
 
     @abstractmethod
     async def _request(
@@ -135,20 +137,31 @@ class AsyncPoolCalls(ABC):
         version: str | None = None,
         user: str | None = None,
         host: str | None = None,
+        display: str | None = None,
     ) -> Check:
         """Whether `checkout` would get seats now; if not, `reason`, `detail` and `holders` say why.
 
-        Takes no seat. `user` and `host` are those of this client unless given.
+        Takes no seat. `user`, `host` and, on this host, `display` default to this client's.
         """
-        path = asking(
+        info = self.info
+        if display is None and host in (None, info.host):
+            display = info.display or None
+        path = partial(
+            asking,
             path_of("features", feature, "check"),
             count=str(count),
             version=version,
-            user=self.info.user if user is None else user,
-            host=self.info.host if host is None else host,
-            project=self.info.project or None,
+            user=info.user if user is None else user,
+            host=info.host if host is None else host,
+            project=info.project or None,
         )
-        return await self._request("GET", path, Check)
+        newer = {"app": info.app or None, "display": display or None, "id": self._chosen_id}
+        try:
+            return await self._request("GET", path(**newer), Check)
+        except InvalidRequest as error:
+            if error.field not in newer:
+                raise
+        return await self._request("GET", path(), Check)  # Released servers refuse these three.
 
     async def ask(self, checkout: str, note: str = "") -> Ask:
         """Ask the holder of a checkout for its seats, in the name of this client's user."""

@@ -17,7 +17,7 @@ Place = tuple[str, int]
 Functions = Mapping[str, Optional[Callable[..., object]]]
 """Functions of the program, by the name of the argument, such as `on_lost`."""
 
-_TEXTS = ("user", "host", "app", "project")
+_TEXTS = ("user", "host", "app", "project", "display", "client_id")
 _SECONDS = ("connect_timeout_s", "read_timeout_s", "close_timeout_s")
 
 

@@ -39,6 +39,7 @@ from licraft.client.tasks import end
 from licraft.client.teller import SAVING_S, Teller, apart, log, report, warn
 from licraft.client.transport import Answer, Gate, NoAnswer, Transport, Verify
 from licraft.errors import ClientError, LicraftError, LimitReached
+from licraft.introduction import introduction
 from licraft.monitoring.events import PoolEvent
 from licraft.wire import CheckoutRequest
 
@@ -57,7 +58,8 @@ class AsyncClient(AsyncOfflineCalls):
     the pool's own list, and `token` is the access token. Without `urls`, LICRAFT_SERVERS and
     LICRAFT_TOKEN have both. `verify` is a file of CA certificates or an `ssl.SSLContext`. It
     defaults to the system's, or without `urls` to the file in LICRAFT_CA. Administrators see
-    `user`, `host` and `app`. A policy may ask for a `project`, or for LICRAFT_PROJECT.
+    `user`, `host` and `app`. A policy may ask for a `project`, or for LICRAFT_PROJECT. A license
+    may let programs share a seat by these, by their `display`, or by a secret `client_id`.
 
     `vendor_key` is the path or the text of the vendor's public key. With it, the client takes
     seats only from servers that prove, at every checkout and heartbeat, that their pool has a
@@ -82,10 +84,13 @@ class AsyncClient(AsyncOfflineCalls):
         clock: Clock = boottime,
         vendor_key: VendorKey = None,
         project: str | None = None,
+        display: str | None = None,
+        client_id: str | None = None,
     ) -> None:
         check_client(locals())
         self._proofs = proofs = None if vendor_key is None else Verifier(vendor_key)
-        self.info = client_info(user, host, app, project)
+        self._chosen_id = introduction(client_id=client_id).get("id")
+        self.info = client_info(user, host, app, project, display, client_id)
         self._clock = clock = SteadyClock(clock)
         servers, token = given_pool(urls, token)
         verify = given_ca(urls, verify)
@@ -149,7 +154,7 @@ class AsyncClient(AsyncOfflineCalls):
 
         async def acquire() -> AsyncSeat:
             tell = on_waiting and partial(self._tell, on_waiting, context=copy_context())
-            with place_told(self, feature, tell):
+            with place_told(self, [feature], tell):
                 hold = await self.acquire(feature, count, wait, version, id, grace, shared)
             seat = AsyncSeat(self, hold, place)
             seat._listen(self._listening, self._tell, heard)
@@ -169,6 +174,7 @@ class AsyncClient(AsyncOfflineCalls):
         on_suspended: Callable[[AsyncSeat, float], object] | None = None,
         on_resumed: Callable[[AsyncSeat], object] | None = None,
         on_asked: Callable[[AsyncSeat, str, str], object] | None = None,
+        on_waiting: OnWaiting | None = None,
     ) -> Checkout[AsyncSeats]:
         """Take seats of several features, such as {"cad": 1, "sim": 2}: all of them or none.
 
@@ -177,11 +183,11 @@ class AsyncClient(AsyncOfflineCalls):
         seat. Raises Denied if the pool's servers are of a release that does not know this call.
         """
         heard = functions(on_lost, on_suspended, on_resumed, on_asked)
-        check_callbacks(**heard)
+        check_callbacks(on_waiting=on_waiting, **heard)
         place = place_of_call()
 
         async def acquire() -> AsyncSeats:
-            holds = await self.acquire_all(features, wait, version, id, grace)
+            holds = await self._acquire_all(features, wait, version, id, grace, on_waiting)
             seats = AsyncSeats(self, [AsyncSeat(self, hold, place) for hold in holds])
             for seat in seats.values():
                 seat._listen(self._listening, self._tell, heard)
@@ -223,8 +229,21 @@ class AsyncClient(AsyncOfflineCalls):
         grace: float = 0.0,
     ) -> list[Hold]:
         """The same for `checkout_all`: a checkout for each feature."""
+        return await self._acquire_all(features, wait, version, id, grace, None)
+
+    async def _acquire_all(
+        self,
+        features: Mapping[str, int],
+        wait: float,
+        version: str | None,
+        id: str | None,
+        grace: float,
+        on_waiting: OnWaiting | None,
+    ) -> list[Hold]:
         request = checkouts_request(features, wait, version, id, self.info)
-        return await self._acquire(request, grace)
+        tell = on_waiting and partial(self._tell, on_waiting, context=copy_context())
+        with place_told(self, request.features, tell):
+            return await self._acquire(request, grace)
 
     async def _acquire(self, request: Wish, grace: float) -> list[Hold]:
         """Check seats out and keep them.
@@ -459,7 +478,7 @@ class AsyncClient(AsyncOfflineCalls):
             if self._pid != os.getpid():
                 # To finalize connections here would disturb the parent.
                 _abandoned.append((self._loop, vars(self._transport).copy()))
-                self.info = replace(self.info, id=str(uuid4()), pid=os.getpid())
+                self.info = replace(self.info, id=self._chosen_id or str(uuid4()), pid=os.getpid())
             elif not self._loop.is_closed():
                 text = "this AsyncClient is in use on another event loop: make one for each"
                 raise ClientError(f"{text}, or use Client", "other_loop")

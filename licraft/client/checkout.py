@@ -73,7 +73,7 @@ WATCH_S = 20.0
 MAY_END = (NoSeatsAvailable, LimitReached)
 """The denials that a server gives when the time to wait is over: seats may come back."""
 _OLDER = "not_found"
-_NEWER = ("`waited`", "`booking`", "`instead_of`")
+_NEWER = ("`waited`", "`booking`", "`instead_of`", "`project`", "`display`")
 """Legacy: the fields that released servers refuse, as their fixed message quotes them."""
 TELL_WAITED_S = 1.0
 """A request leaves out `waited` below this time: older servers refuse the field."""
@@ -115,7 +115,7 @@ class _Wish(Struct):
             id = self.request.id or str(uuid4())
             nonce = self.proofs.nonce(self.name(url)) if self.proofs else None
             self.asked[url] = replace(self.request, id=id, nonce=nonce)
-        return self.asked[url]
+        return _for_older(self.asked[url]) if url in self.older else self.asked[url]
 
     def name(self, url: str) -> str:
         """The name of a request that the program may repeat; empty if it has given no `id`."""
@@ -300,9 +300,7 @@ class Granter:
     def _asks_again(self, talk: _Talk, url: str, denial: LicraftError) -> bool:
         """Whether to ask the same server again after a denial; raises one that is final."""
         wish = talk.wish
-        # This reads only the fixed refusal text of released servers.
-        names_newer = isinstance(denial, InvalidRequest) and any(n in str(denial) for n in _NEWER)
-        if names_newer and url not in wish.older:
+        if refuses_newer_field(denial) and url not in wish.older:
             wish.older.add(url)
             return True
         if isinstance(denial, Denied):
@@ -370,10 +368,6 @@ class Granter:
         """Ask one server; have the next one asked too if it does not answer anything."""
         wish, wait_s = talk.wish, talk.next_slice()
         named = msgspec.structs.replace(wish.at(url), waited=wish.waited(url))
-        if url in wish.older:
-            named.booking = UNSET
-            if isinstance(named, CheckoutRequest):
-                named.instead_of = UNSET
         asking = asyncio.create_task(self._send(url, named, wait_s, gate))
         try:
             if not talk.over.done() and len(self._routes.order(self._clock())) > 1:
@@ -488,6 +482,19 @@ class Granter:
             "POST", url, "/v1/checkins", body, read_timeout_s=wait_s, repeat=True
         )
         return not isinstance(understand(outcome, CheckinAnswer), Elsewhere)
+
+
+def refuses_newer_field(error: LicraftError) -> bool:
+    """Whether this is the fixed text with which released servers refuse a field of `_NEWER`."""
+    return isinstance(error, InvalidRequest) and any(name in str(error) for name in _NEWER)
+
+
+def _for_older(request: Wish) -> Wish:
+    """A request without the fields of `_NEWER`."""
+    client = request.client and replace(request.client, project=UNSET, display=UNSET)
+    if isinstance(request, CheckoutRequest):
+        request = replace(request, instead_of=UNSET)
+    return replace(request, booking=UNSET, client=client)
 
 
 def _knows_no_such_call(url: str, asked: Wish) -> Elsewhere:

@@ -9,7 +9,13 @@ from licraft.wire import ClientInfo
 
 
 def client_info(
-    user: str | None, host: str | None, app: str | None, project: str | None = None
+    user: str | None,
+    host: str | None,
+    app: str | None,
+    project: str | None = None,
+    display: str | None = None,
+    client_id: str | None = None,
 ) -> ClientInfo:
     """This program as administrators see it; None stands for the system's own answer."""
-    return ClientInfo(id=str(uuid4()), **introduction(user, host, app, project))
+    fields = introduction(user, host, app, project, display, client_id)
+    return ClientInfo(**{"id": str(uuid4()), **fields})

@@ -108,7 +108,7 @@ class MachineSeats:
     # -- checkouts --------------------------------------------------------------------------
 
     async def grant(self, wanted: Mapping[str, int], version: str | None) -> tuple[list[Hold], str]:
-        """Check out seats of all features; none, and why, if this machine cannot help."""
+        """Check out seats of those features that this machine has; and say why others fail."""
         here = await self.all(wanted)
         now = self._clock()
         found, why = await asyncio.to_thread(self._find, here, wanted, version)
@@ -168,11 +168,7 @@ class MachineSeats:
                         break
                     fault = one
                 faults.append(f"the offline seat {seat.id} of {feature} does not help: {fault}")
-        if len(found) == len(wanted):
-            return found, ""
-        for use, _ in found:
-            use.places.free()
-        return [], "; ".join(faults)
+        return found, "; ".join(faults)
 
     def _use(
         self, saved: SavedSeat, count: int, version: str | None

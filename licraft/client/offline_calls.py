@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 from msgspec import UNSET
+from msgspec.structs import replace
 
 from licraft.client.administration import AsyncPoolCalls, PoolCalls, blocking
 from licraft.client.checkout import Granter, Wish, wanted
@@ -118,13 +119,25 @@ class AsyncOfflineCalls(AsyncPoolCalls):
         return self._machine
 
     async def _grant(self, request: Wish) -> list[Hold]:
-        """Seats that this machine has taken along, or else seats that a server grants."""
+        """Use this machine's offline seats, and have a server grant the other features."""
         here: list[Hold] = []
         why = ""
         if request.booking is UNSET and has_seats():
             here, why = await self._machine_seats().grant(wanted(request), request.version)
-        if here:
+        if not here:
+            return await self._grant_by_pool(request, why)
+        found = {hold.feature for hold in here}
+        rest = {name: count for name, count in wanted(request).items() if name not in found}
+        if not rest:
             return here
+        try:
+            return here + await self._grant_by_pool(replace(request, features=rest), why)
+        except BaseException:
+            self._machine_seats().free([hold.token for hold in here])
+            raise
+
+    async def _grant_by_pool(self, request: Wish, why: str) -> list[Hold]:
+        """Have a server grant the seats; `why` says why offline seats do not help."""
         if not self._routes.given:
             raise PoolUnavailable(f"no license server is named; {why}", "unreachable")
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Optional
 from weakref import WeakKeyDictionary
@@ -22,8 +22,8 @@ OnWaiting = Callable[[int, Optional[float]], object]
 class _Wait:
     """One checkout of a client, from its beginning to its end."""
 
-    def __init__(self, feature: str) -> None:
-        self.feature = feature
+    def __init__(self, features: Iterable[str]) -> None:
+        self.features = list(features)
 
 
 _waits: WeakKeyDictionary[AsyncPoolCalls, list[_Wait]] = WeakKeyDictionary()
@@ -31,9 +31,14 @@ _waits: WeakKeyDictionary[AsyncPoolCalls, list[_Wait]] = WeakKeyDictionary()
 
 
 @contextmanager
-def place_told(pool: AsyncPoolCalls, feature: str, on_waiting: OnWaiting | None) -> Iterator[None]:
-    """Within this, have `on_waiting` called with the place in the queue whenever it is another."""
-    waits, wait = _waits.setdefault(pool, []), _Wait(feature)
+def place_told(
+    pool: AsyncPoolCalls, features: Iterable[str], on_waiting: OnWaiting | None
+) -> Iterator[None]:
+    """Within this, have `on_waiting` called with the place in the queue whenever it is another.
+
+    For several features it is the place in the queue where the request is furthest back.
+    """
+    waits, wait = _waits.setdefault(pool, []), _Wait(features)
     waits.append(wait)
     telling = asyncio.create_task(_tell(pool, wait, on_waiting)) if on_waiting else None
     try:
@@ -50,11 +55,18 @@ async def _tell(pool: AsyncPoolCalls, wait: _Wait, on_waiting: OnWaiting) -> Non
         await asyncio.sleep(pause_s)
         pause_s = EACH_S
         try:
-            found = await pool.queue(wait.feature, pool.info.id)
+            found = [await _place(pool, wait, feature) for feature in wait.features]
         except LicraftError:
             continue  # No server answers, or one of version 0.1, which does not know.
-        before = [each for each in _waits[pool] if each.feature == wait.feature].index(wait)
-        now = [queued.place for queued in found.waiting[before : before + 1]]
-        if now and now != [place]:
-            (place,) = now
-            on_waiting(place, found.usual.get(wait.feature))
+        now, usual_s = max(found, key=lambda each: each[0])
+        if now not in (0, place):
+            place = now
+            on_waiting(place, usual_s)
+
+
+async def _place(pool: AsyncPoolCalls, wait: _Wait, feature: str) -> tuple[int, float | None]:
+    """The place in one feature's queue, 0 for none, and the usual waiting time there."""
+    found = await pool.queue(feature, pool.info.id)
+    before = [each for each in _waits[pool] if feature in each.features].index(wait)
+    place = found.waiting[before].place if before < len(found.waiting) else 0
+    return place, found.usual.get(feature)

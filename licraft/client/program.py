@@ -8,7 +8,10 @@ from collections.abc import Callable
 from licraft.client.proof import VendorKey
 from licraft.client.sync_client import Client, Seat
 
-_VARIABLES = ("LICRAFT_SERVERS", "LICRAFT_TOKEN", "LICRAFT_CA", "LICRAFT_PROJECT")
+_VARIABLES = (
+    *("LICRAFT_SERVERS", "LICRAFT_TOKEN", "LICRAFT_CA"),
+    *("LICRAFT_PROJECT", "LICRAFT_DISPLAY", "LICRAFT_APP", "LICRAFT_CLIENT_ID"),
+)
 _clients: dict[tuple[object, ...], Client] = {}
 
 

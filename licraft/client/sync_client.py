@@ -128,6 +128,8 @@ class Client(OfflineCalls):
         vendor_key: VendorKey = None,
         project: str | None = None,
         call: Call | None = None,
+        display: str | None = None,
+        client_id: str | None = None,
     ) -> None:
         check_plain_callbacks(call=call)
         self._urls, token = given_pool(urls, token)
@@ -152,6 +154,8 @@ class Client(OfflineCalls):
             clock=clock,
             vendor_key=vendor_key,
             project=project,
+            display=display,
+            client_id=client_id,
         )
         check_client(self._connect.keywords)
         _clients.add(self)
@@ -229,7 +233,7 @@ class Client(OfflineCalls):
 
         async def take(client: AsyncClient) -> Seat:
             tell = on_waiting and partial(client._tell, on_waiting, context=copy_context())
-            with place_told(client, wish[0], tell):
+            with place_told(client, [wish[0]], tell):
                 hold = await client.acquire(*wish)
             seat = Seat(self, hold, place)
             seat._listen(self._listening, client._tell, heard)
@@ -248,6 +252,7 @@ class Client(OfflineCalls):
         on_suspended: Callable[[Seat, float], object] | None = None,
         on_resumed: Callable[[Seat], object] | None = None,
         on_asked: Callable[[Seat, str, str], object] | None = None,
+        on_waiting: OnWaiting | None = None,
     ) -> Seats:
         """Take seats of several features, such as {"cad": 1, "sim": 2}: all of them or none.
 
@@ -256,11 +261,11 @@ class Client(OfflineCalls):
         pool's servers are of a release that does not know this call.
         """
         heard = functions(on_lost, on_suspended, on_resumed, on_asked)
-        check_plain_callbacks(**heard)
+        check_plain_callbacks(on_waiting=on_waiting, **heard)
         place = place_of_call()
 
         async def take(client: AsyncClient) -> Seats:
-            holds = await client.acquire_all(features, wait, version, id, grace)
+            holds = await client._acquire_all(features, wait, version, id, grace, on_waiting)
             seats = Seats(self, [Seat(self, hold, place) for hold in holds])
             for seat in seats.values():
                 seat._listen(self._listening, client._tell, heard)

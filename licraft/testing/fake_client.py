@@ -150,6 +150,7 @@ class FakeClient(Client):
         on_suspended: Callable[[Seat, float], object] | None = None,
         on_resumed: Callable[[Seat], object] | None = None,
         on_asked: Callable[[Seat, str, str], object] | None = None,
+        on_waiting: OnWaiting | None = None,
     ) -> Seats:
         """Take seats of several features or of none, as `Client.checkout_all` does."""
         checkouts_request(features, wait, version, id, client_info(None, None, None))

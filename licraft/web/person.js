@@ -89,20 +89,25 @@ export function Stranger({ name, silent }) {
 
 const Link = ({ feature }) => html`<a href=${address({ feature })}>${feature}</a>`;
 
+const REUSED = {
+  shared: "The seat of a running program can be shared",
+  lingering: "A seat is still lingering for this user",
+};
+
 /** Whether a checkout would be granted now; the reason is repeated unless it is the one of `before`. */
-function Check({ feature, client: { user, host }, seats, before }) {
-  const query = new URLSearchParams({ count: seats, ...(user && { user }), ...(host && { host }) });
+function Check({ feature, client: { user, host, app }, seats, before }) {
+  const query = new URLSearchParams({ count: seats, ...(user && { user }), ...(host && { host }), ...(app && { app }) });
   const path = `v1/features/${encodeURIComponent(feature)}/check?${query}`;
   const asked = useAsked(
     path,
     (event) => event.feature === feature || event.kind === "administration",
   );
-  const { granted, reason, detail, summary, place, say = "" } = asked.found ?? {};
+  const { granted, reason, detail, summary, place, reuses, say = "" } = asked.found ?? {};
   if (!asked.found || asked.fault) {
     return html`<${Unread} asked=${{ fault: asked.fault }} what="the state now" /> <${Help} feature=${feature} />`;
   }
   if (granted && granting.value)
-    return html`<p class="now">A seat is free now: start the program.</p>`;
+    return html`<p class="now">${REUSED[reuses] ?? "A seat is free now"}: start the program.</p>`;
   const denial = detail ? { summary, text: detail } : { summary: "no seats are granted" };
   const why = reasonOf(denial);
   const full = reason === "no_seats";

@@ -428,7 +428,7 @@ class FakeLicenseServer:
         return History("2026-11-21T12:00:00Z", 60, {})
 
     async def check(
-        self, feature: str, count: int, version: str, user: str, host: str, project: str
+        self, feature: str, count: int, version: str, user: str, host: str, *names: str
     ) -> Check:
         return Check(feature, count, granted=True, unused=count, waiting=0)
 

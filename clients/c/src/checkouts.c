@@ -50,7 +50,10 @@ static char *checkout_of(struct client *client, struct wish *wish, struct server
     if (wish->instead_of && !wish->older) put(&body, ",'instead_of':?", wish->instead_of);
     put(&body, ",'client':");
     add(&body, client->about);
-    add(&body, "}");
+    for (int i = PROJECT; i <= DISPLAY && !wish->older; i++)
+        if (client->given[i] && *client->given[i])
+            put(&body, ",?:^", setting_names[i], client->given[i]);
+    add(&body, "}}");
     return body.data;
 }
 
@@ -141,7 +144,8 @@ static enum meaning take(struct line *line, struct wish *wish, struct server *se
 static int is_older(const licraft_error *why) {
     return why->code == LICRAFT_INVALID &&
            (strstr(why->text, "`waited`") || strstr(why->text, "`booking`") ||
-            strstr(why->text, "`instead_of`"));
+            strstr(why->text, "`instead_of`") || strstr(why->text, "`project`") ||
+            strstr(why->text, "`display`"));
 }
 
 /* Ask one server for the seats, and wait in its queue as long as the program would. */
@@ -216,10 +220,13 @@ static void note_place(struct claim *claim, const struct wish *wish, const char 
     }
 }
 
+#define URL_SAFE "0123456789abcdef" /* enough for a random id; anything else may be encoded */
+
 /* Ask for the place in the queue now and then, beside the request that waits there. */
 static void watch_queue(struct line *line, struct server *server) {
     struct wish *wish = line->with;
-    char path[NONCE_SIZE + 20];
+    const char *id = id_of(line->client);
+    char path[1600] = "/v1/queue?id="; /* for 128 characters of UTF-8, percent-encoded */
     if (wish->place.done) {
         lock();
         struct claim *claim = live_claim(wish->claim);
@@ -229,7 +236,9 @@ static void watch_queue(struct line *line, struct server *server) {
     }
     if (clock_s() < wish->place_at) return;
     wish->place_at = clock_s() + PLACE_S;
-    snprintf(path, sizeof path, "/v1/queue?id=%s", line->client->id);
+    for (size_t at = strlen(path); *id && at + 4 < sizeof path; id++)
+        at += (size_t)snprintf(path + at, 4, strchr(URL_SAFE, *id) ? "%c" : "%%%02X",
+                               (unsigned char)*id);
     request_end(line, &wish->place);
     request_begin(line, &wish->place, server, path, NULL, 0);
 }

@@ -82,8 +82,13 @@ enum setting {
     HOST,
     PROJECT,
     DISPLAY,
+    CLIENT_ID,
     SETTINGS
 };
+
+static const char *const setting_names[SETTINGS] = {
+    "servers", "token", "ca_file", "vendor_key", "grace",    "app",
+    "user",    "host",  "project", "display",    "client_id"};
 
 struct client {
     struct client *next;
@@ -128,6 +133,12 @@ struct client {
     void (*on_lost)(licraft_seat *, const licraft_error *, void *);
     void *context;
 };
+
+/* The id that servers know a client by: the one that it shares with others, or its random one. */
+static const char *id_of(const struct client *client) {
+    const char *chosen = client->given[CLIENT_ID];
+    return chosen && *chosen ? chosen : client->id;
+}
 
 static double least(double one, double other) {
     return one < other ? one : other;

@@ -1,9 +1,5 @@
 /* ---- Settings ---- */
 
-static const char *const setting_names[SETTINGS] = {"servers", "token",  "ca_file", "vendor_key",
-                                                    "grace",   "app",    "user",    "host",
-                                                    "project", "display"};
-
 /* Keep a setting until the client starts. Returns a code; the client keeps its first fault. */
 static int set(struct client *client, const char *name, const char *value) {
     licraft_error *fault = client->fault.code ? NULL : &client->fault;
@@ -81,6 +77,17 @@ static void add_user(struct text *text) {
     add_account(text);
 }
 
+/* The user's desktop session, by the same rules as in the Python client. */
+static void add_display(struct text *text) {
+    if (add_variable(text, "LICRAFT_DISPLAY")) return;
+    if (add_variable(text, "DISPLAY")) { /* `:10.0` and `:10.1` are screens of the display `:10` */
+        char *number = text->data ? strrchr(text->data, ':') : NULL;
+        if (number) number[strcspn(number, ".")] = 0;
+    } else if (!add_variable(text, "WAYLAND_DISPLAY")) {
+        add_variable(text, "SESSIONNAME");
+    }
+}
+
 /* Ask the system for the settings that the program has not given. Returns 0 without memory. */
 static int complete(struct client *client) {
     struct text found[SETTINGS] = {{0}}, booking = {0}, folder = {0}, about = {0};
@@ -93,16 +100,17 @@ static int complete(struct client *client) {
     if (!given[USER]) add_user(&found[USER]);
     if (!given[HOST]) add_host(&found[HOST]);
     if (!given[PROJECT] && !client->plain) add_variable(&found[PROJECT], "LICRAFT_PROJECT");
+    if (!given[APP]) add_variable(&found[APP], "LICRAFT_APP");
+    if (!given[DISPLAY]) add_display(&found[DISPLAY]);
+    if (!given[CLIENT_ID]) add_variable(&found[CLIENT_ID], "LICRAFT_CLIENT_ID");
     for (int i = 0; i < SETTINGS; i++) {
         if (!given[i]) given[i] = found[i].data;
         good &= !found[i].failed;
     }
     if (!good) return 0;
-    put(&about, "{'id':?,'user':^,'host':^,'app':^,'pid':#", client->id, given[USER], given[HOST],
-        given[APP] ? given[APP] : "", (double)this_process());
-    for (int i = PROJECT; i <= DISPLAY; i++) /* servers of version 0.1 refuse these */
-        if (given[i] && *given[i]) put(&about, ",?:^", setting_names[i], given[i]);
-    add(&about, "}");
+    /* `checkout_of` adds the members that servers of version 0.1 refuse, and the closing brace. */
+    put(&about, "{'id':^,'user':^,'host':^,'app':^,'pid':#", id_of(client), given[USER],
+        given[HOST], given[APP] ? given[APP] : "", (double)this_process());
     add_variable(&booking, "LICRAFT_BOOKING");
     if (!add_variable(&folder, "LICRAFT_OFFLINE")) add_folder(&folder);
     client->about = about.data, client->booking = booking.data, client->folder = folder.data;

@@ -231,6 +231,8 @@ def _become(command: Sequence[str], mask: Iterable[int]) -> NoReturn:
     except FileNotFoundError:
         quoted = len(command) == 1 and " " in name
         step = "; give the command and its arguments without quotes around them" if quoted else ""
+        if "--" in command or name.partition("=")[2].isdecimal():
+            step = "; for several features write `licraft exec cad=1 sim=1 -- COMMAND`"
         say(f"{name}: command not found{step}")
         status = NOT_FOUND
     except (OSError, ValueError) as error:

@@ -9,7 +9,7 @@ from contextlib import suppress
 from licraft.cli.common.holding import seats_of, tell_ask, tell_end
 from licraft.cli.common.messages import at_terminal, say
 from licraft.cli.common.place import say_place
-from licraft.client import Client, Seat, ca_expiry
+from licraft.client import Client, Seat, Seats, ca_expiry
 from licraft.errors import ClientError, Denied, NoSeatsAvailable
 from licraft.values import shown_duration
 
@@ -29,38 +29,35 @@ _STDERR = _Stderr()
 
 def check_out(
     client: Client,
-    feature: str,
-    count: int,
+    wanted: Mapping[str, int],
     wait_s: float,
     version: str | None,
     on_lost: Callable[[Seat], object],
     grace_s: float = 0.0,
     id: str | None = None,
-) -> Seat:
-    """Check out seats; tell the user about a wait for them, and when the license ends."""
+) -> Seats:
+    """Check out all seats or none; tell the user about a wait, and when a license expires."""
     logging.getLogger(ca_expiry.LOGGER).addHandler(_STDERR)
     on_waiting = say_place if wait_s and at_terminal() else None
     if on_waiting:
-        say(f"waiting up to {shown_duration(wait_s)} for seats of {feature}")
+        say(f"waiting up to {shown_duration(wait_s)} for seats of {' and '.join(wanted)}")
+    terms = wait_s, version, on_lost, id, grace_s, _warn
     try:
-        seat = client.checkout(
-            feature,
-            count,
-            wait_s,
-            version,
-            on_lost,
-            id,
-            grace_s,
-            on_suspended=_warn,
-            on_waiting=on_waiting,
-            on_asked=tell_ask,
-        )
+        if len(wanted) == 1:  # Servers of version 0.1 know only this request.
+            ((feature, count),) = wanted.items()
+            seat = client.checkout(feature, count, *terms, on_waiting=on_waiting, on_asked=tell_ask)
+            held = [seat]
+        else:
+            found = client.checkout_all(wanted, *terms, on_waiting=on_waiting, on_asked=tell_ask)
+            held = [found[feature] for feature in wanted]
     except ClientError as error:
-        raise explained(error, client, {feature: count}) from None
-    tell_end(feature, seat.expires, seat.expires_in_days)
-    if seat.offline and seat.remaining < TELL_OFFLINE_S:
-        say(f"the offline seat of {feature} ends on {seat.until}, unless a server renews it")
-    return seat
+        raise explained(error, client, wanted) from None
+    for seat in held:
+        tell_end(seat.feature, seat.expires, seat.expires_in_days)
+        if seat.offline and seat.remaining < TELL_OFFLINE_S:
+            ends = f"the offline seat of {seat.feature} ends on {seat.until}"
+            say(f"{ends}, unless a server renews it")
+    return Seats(client, held)
 
 
 def explained(error: ClientError, client: Client, wanted: Mapping[str, int]) -> ClientError:
@@ -72,7 +69,9 @@ def explained(error: ClientError, client: Client, wanted: Mapping[str, int]) -> 
             there = client.feature(feature).deployed
             if count > there:
                 asked = f"{feature}: {count} asked for, and the pool has {there} in all"
-                return Denied(f"{asked}: ask for fewer", error.code)
+                denial = Denied(f"{asked}: ask for fewer", error.code, "exceeds_license")
+                denial.feature, denial.count, denial.deployed = feature, count, there
+                return denial
     return error
 
 

@@ -17,12 +17,12 @@ from licraft.offline.folder import has_seats
 
 TYPE_CHECKING = False  # As in `messages`.
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping, Sequence
     from types import TracebackType
     from typing import Any, Self
 
     from licraft.cli.common.chosen_pool import PoolOptions
-    from licraft.client import Client, Seat
+    from licraft.client import Client, Seat, Seats
 
 ALONE_S = 0.9
 """After so long the client takes over."""
@@ -34,40 +34,54 @@ _LEAST_HEARTBEAT_S = 3.0
 """Seats that need heartbeats more often are the client's from the first look at them."""
 
 
-class CommandSeat:
-    """The seats of one command, as `exec` sees them; `with` gives them back at the end."""
+class Granted:
+    """A checkout that the first server has granted, before the client takes it over."""
+
+    def __init__(self, reply: Reply) -> None:
+        self.reply = reply
+        self.facts = facts = reply.facts
+        self.id: str = facts["id"]
+        self.feature: str = facts["feature"]
+        self.count: int = facts["count"]
+        self.server: str = facts["server"]
+        self.until: float = reply.sent_at + facts["ttl"]
+        alone_s = ALONE_S if facts["heartbeat"] >= _LEAST_HEARTBEAT_S else 0.0
+        self.take_over_at = reply.sent_at + alone_s
+
+
+class CommandSeats:
+    """The seats of one command, of one or more features; `with` gives them back at the end."""
 
     def __init__(
         self,
         pool: PoolOptions,
-        feature: str,
-        count: int,
+        wanted: Mapping[str, int],
         version: str | None,
         on_lost: Callable[[], object],
         grace_s: float,
     ) -> None:
         self._pool = pool
-        self.feature = feature
-        self.count = count
+        self._wanted = wanted
         self._version = version
         self._on_lost = on_lost
         self._grace_s = grace_s
         self._program = this_program()
         self._id: str | None = None
         self._reply: Reply | None = None
-        self._granted: dict[str, Any] = {}
+        self._granted: Granted | None = None
         self._client: Client | None = None
-        self._seat: Seat | None = None
+        self._seats: Seats | None = None
 
     def ask_first(self, wait_s: float) -> None:
-        """Ask the first server for the seats, for a moment, unless this machine may have them.
+        """Ask the first server for one feature, for a moment, unless this machine may have it.
 
-        If they are to be waited for, the client does so with the same request.
+        If the seats are to be waited for, the client does so with the same request.
         """
-        if has_seats():
+        if len(self._wanted) > 1 or has_seats():
             return
         id = os.urandom(16).hex()
-        wish = {"feature": self.feature, "count": self.count, "version": self._version}
+        ((feature, count),) = self._wanted.items()
+        wish = {"feature": feature, "count": count, "version": self._version}
         reply = ask(
             self._pool,
             "POST",
@@ -83,8 +97,8 @@ class CommandSeat:
     def check_out(self, wait_s: float) -> None:
         """Have the client ask, if the first server has not granted the seats."""
         if self._granted:
-            days = self._granted.get("expires_in_days")
-            tell_end(self.feature, self._granted.get("expires"), days)
+            facts = self._granted.facts
+            tell_end(self._granted.feature, facts.get("expires"), facts.get("expires_in_days"))
             return
         from licraft.cli.common.checking_out import check_out, explained
 
@@ -94,67 +108,45 @@ class CommandSeat:
         if self._reply is not None and not wait_s:
             from licraft.cli.common.taking_over import refusal_in
 
-            if refusal := refusal_in(self._reply):
-                raise explained(refusal, client, {self.feature: self.count})
-        wish = self.feature, self.count, wait_s, self._version, lambda _: self._on_lost()
-        self._seat = check_out(client, *wish, self._grace_s, self._id)
+            if refusal := refusal_in(self._reply, self._wanted):
+                raise explained(refusal, client, self._wanted)
+        terms = wait_s, self._version, lambda _: self._on_lost(), self._grace_s, self._id
+        self._seats = check_out(client, self._wanted, *terms)
 
     @property
-    def id(self) -> str:
-        """The checkout's id."""
-        return self._seat.id if self._seat else str(self._granted["id"])
+    def checkouts(self) -> Sequence[Seat | Granted]:
+        """The checkout of each feature, in the order of the command line."""
+        return [self._granted] if self._granted else self._held()
 
     @property
-    def server(self) -> str:
-        """The server that has the checkout."""
-        return self._seat.server if self._seat else str(self._granted["server"])
-
-    @property
-    def valid(self) -> bool:
-        """Whether the command may use the seats now."""
-        seat = self._look()
-        return seat is None or seat.valid
+    def invalid(self) -> Seat | None:
+        """A seat that the command may not use now, preferably a lost one; None if all are valid."""
+        found = [seat for seat in self._look() if not seat.valid]
+        return max(found, key=lambda seat: seat.lost, default=None)
 
     @property
     def remaining(self) -> float:
-        """Seconds for which the seats stay valid if no server renews them."""
-        seat = self._look()
-        return self._until() - boottime() if seat is None else seat.remaining
+        """Seconds for which all seats stay valid if no server renews them."""
+        seats = self._look()
+        if self._granted:
+            return self._granted.until - boottime()
+        return min(seat.remaining for seat in seats)
 
-    @property
-    def lost(self) -> bool:
-        """Whether the seats were lost for good."""
-        seat = self._look()
-        return seat is not None and seat.lost
+    def _look(self) -> list[Seat]:
+        """The seats of the client, which takes over when the command has run for a while."""
+        if self._granted and boottime() >= self._granted.take_over_at:
+            self._take_over(self._granted)
+        return self._held()
 
-    @property
-    def lost_detail(self) -> str | None:
-        """Why the seats were lost, in words."""
-        return self._seat.lost_detail if self._seat else None
+    def _held(self) -> list[Seat]:
+        return list(self._seats.values()) if self._seats else []
 
-    @property
-    def last_gap(self) -> str | None:
-        """Why new seats were last asked for, in words."""
-        return self._seat.last_gap if self._seat else None
-
-    def _until(self) -> float:
-        assert self._reply is not None
-        return self._reply.sent_at + float(self._granted["ttl"])
-
-    def _look(self) -> Seat | None:
-        """The seat of the client, which takes over when the command has run for a while."""
-        if self._seat is None and self._reply is not None:
-            alone_s = ALONE_S if self._granted["heartbeat"] >= _LEAST_HEARTBEAT_S else 0.0
-            if boottime() >= self._reply.sent_at + alone_s:
-                self._take_over(self._reply)
-        return self._seat
-
-    def _take_over(self, reply: Reply) -> Seat:
+    def _take_over(self, granted: Granted) -> None:
         from licraft.cli.common.taking_over import take_over
 
         keep = self._version, self._on_lost, self._grace_s
-        self._seat = take_over(self._own_client(), reply, *keep)
-        return self._seat
+        self._seats = take_over(self._own_client(), granted.reply, *keep)
+        self._granted = None
 
     def _own_client(self, silent: str = "") -> Client:
         if self._client is None:
@@ -163,9 +155,9 @@ class CommandSeat:
             self._client = client_of(self._pool, self._program, silent)
         return self._client
 
-    def _is_given_back(self) -> bool:
+    def _is_given_back(self, granted: Granted) -> bool:
         """Whether the first server has answered to a checkin."""
-        tokens = {"tokens": [self._granted["token"]]}
+        tokens = {"tokens": [granted.facts["token"]]}
         reply = ask(self._pool, "POST", "/v1/checkins", tokens, CHECKIN_S)
         return reply is not None and "released" in reply.facts
 
@@ -178,11 +170,10 @@ class CommandSeat:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        if self._granted and self._seat is None and not self._is_given_back():
-            assert self._reply is not None
-            self._take_over(self._reply)
-        if self._seat is not None:
-            self._seat.checkin()
+        if self._granted and not self._is_given_back(self._granted):
+            self._take_over(self._granted)
+        if self._seats:
+            self._seats.checkin()
         if self._client is not None:
             self._client.close()
 
@@ -193,10 +184,10 @@ def _booking() -> dict[str, str]:
     return {"booking": job} if job else {}
 
 
-def _granted(reply: Reply, wish: dict[str, Any]) -> dict[str, Any]:
-    """The checkout that a server has granted; empty if it is incomplete or not as requested."""
+def _granted(reply: Reply, wish: dict[str, Any]) -> Granted | None:
+    """The checkout that a server has granted; None if it is incomplete or not as requested."""
     facts = reply.facts
     fits = all(facts.get(name) == wish[name] for name in ("feature", "count"))
     named = all(isinstance(facts.get(name), str) for name in ("id", "token", "server"))
     timed = all(isinstance(facts.get(name), int | float) for name in ("ttl", "heartbeat"))
-    return facts if fits and named and timed else {}
+    return Granted(reply) if fits and named and timed else None

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from types import FrameType
     from typing import NoReturn
 
-    from licraft.cli.common.command_seat import CommandSeat
+    from licraft.cli.common.command_seat import Granted
     from licraft.client import Seat
 
 LOOK_S = 1.0
@@ -41,20 +41,27 @@ def tell_ask(seat: Seat, by: str, note: str) -> None:
     say(f"{by} asks for your {seats_of(seat)}" + (f': "{note}"' if note else ""))
 
 
-def as_json(seat: Seat | CommandSeat) -> str:
+def as_json(seat: Seat | Granted) -> str:
     """The seats that are held, on one line for scripts."""
     facts = {"id": seat.id, "feature": seat.feature, "count": seat.count, "server": seat.server}
     return json.dumps(facts)
 
 
-def seats_of(seat: Seat | CommandSeat) -> str:
+def seats_of(seat: Seat | Granted) -> str:
     """The seats that are held: `2 seats of cad`."""
     return seats(seat.count, seat.feature)
 
 
-def loss_of(seat: Seat | CommandSeat) -> str:
-    """Which seats were lost, and why."""
-    return f"lost {seats_of(seat)}: {seat.lost_detail or 'their time has run out'}"
+def tell_loss(seat: Seat, as_json: bool, consequence: str = "") -> None:
+    """Say which seats were lost and why, as text or as one line of JSON."""
+    detail = f"lost {seats_of(seat)}: {seat.lost_detail or 'their time has run out'}"
+    if as_json:
+        import click
+
+        facts = {"code": "seat_lost", "cause": seat.lost_reason, "detail": detail}
+        click.echo(json.dumps({**facts, "feature": seat.feature, "count": seat.count}), err=True)
+    else:
+        say(detail + consequence)
 
 
 @contextmanager

@@ -14,18 +14,19 @@ from contextlib import contextmanager, suppress
 
 from licraft.cli.common import attendant
 from licraft.cli.common.attendant import END, ENDING, PASSED, WATCHED, Task
-from licraft.cli.common.command_seat import CommandSeat
-from licraft.cli.common.holding import LOOK_S, as_json, loss_of, seats_of, signals_exit
+from licraft.cli.common.command_seat import CommandSeats
+from licraft.cli.common.holding import LOOK_S, as_json, seats_of, signals_exit, tell_loss
 from licraft.cli.common.messages import say
 from licraft.cli.common.process_tree import ProcessTree
 from licraft.cli.common.statuses import DENIED
 
 TYPE_CHECKING = False  # As in `messages`.
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
     from typing import Self
 
     from licraft.cli.common.chosen_pool import PoolOptions
+    from licraft.client import Seat
 
 DEFAULT_GRACE_S = 10.0
 LOOK_AGAIN_S = 0.2
@@ -36,9 +37,8 @@ TELL_AFTER_S = 1.5
 
 def run(
     pool: PoolOptions,
-    feature: str,
+    wanted: Mapping[str, int],
     command: Sequence[str],
-    count: int = 1,
     wait: float = 0.0,
     version: str | None = None,
     grace: float = DEFAULT_GRACE_S,
@@ -55,19 +55,19 @@ def run(
     # the command and the checkin.
     with (
         _signals_pending() as before,
-        CommandSeat(pool, feature, count, version, look, grace) as seat,
-        _Job(command, before) as job,
+        CommandSeats(pool, wanted, version, look, grace) as seats,
+        _Job(command, before, pool.as_json) as job,
     ):
-        seat.ask_first(wait)
+        seats.ask_first(wait)
         with _signals_exit(before):
-            seat.check_out(wait)
+            seats.check_out(wait)
         if pool.as_json:
             import click
 
-            click.echo(as_json(seat), err=True)
+            click.echo("\n".join(map(as_json, seats.checkouts)), err=True)
         # If this process is killed, its last heartbeat may be half of the seats' time ago.
         obeys_s = grace if kill_after is None else kill_after
-        return job.run(seat, Task(obeys_s, min(obeys_s, seat.remaining / 2), leave_daemons))
+        return job.run(seats, Task(obeys_s, min(obeys_s, seats.remaining / 2), leave_daemons))
 
 
 @contextmanager
@@ -97,7 +97,8 @@ def _signals_exit(mask: set[int]) -> Iterator[None]:
 class _Job:
     """A command that runs while there are seats for it."""
 
-    def __init__(self, command: Sequence[str], mask: set[int]) -> None:
+    def __init__(self, command: Sequence[str], mask: set[int], as_json: bool) -> None:
+        self._as_json = as_json
         self._processes = ProcessTree()
         self._attendant, self._orders = attendant.start(command, mask)
         self._processes.root = self._attendant
@@ -113,38 +114,37 @@ class _Job:
             os.kill(self._attendant, signal.SIGKILL)
             os.waitpid(self._attendant, 0)
 
-    def run(self, seat: CommandSeat, task: Task) -> int:
+    def run(self, seats: CommandSeats, task: Task) -> int:
         """Begin the command, and stop, continue or end it as its seats demand.
 
         Returns its exit status.
         """
         self._grace_s, self._has_task = task.grace_s, True
-        names = {"LICRAFT_SEAT_ID": seat.id, "LICRAFT_FEATURE": seat.feature}
         with suppress(BrokenPipeError):  # The attendant was killed, and `_status` says so.
-            self._orders.write(attendant.begin(task, {**names, "LICRAFT_SERVER": seat.server}))
-        stopped, tell_at = False, math.inf
+            self._orders.write(attendant.begin(task, _environment(seats)))
+        stopped_for: Seat | None = None
+        tell_at = math.inf
         while (status := self._status()) is None:
-            if seat.lost or not (seat.valid or self._processes.complete):
-                say(f"{loss_of(seat)}; ending the command")
+            invalid = seats.invalid
+            if invalid and (invalid.lost or not self._processes.complete):
+                tell_loss(invalid, self._as_json, "; ending the command")
                 self._end()
                 return DENIED
-            if seat.valid is stopped:
-                stopped = not stopped
-                tell_at = time.monotonic() + TELL_AFTER_S if stopped else math.inf
-                if stopped:
-                    self._processes.stop()
-                else:
-                    say(f"{_gap_of(seat)}; the command goes on with {seats_of(seat)}")
-                    self._processes.go_on()
-            elif stopped:
-                self._processes.stop()  # A scheduler or a person may have continued it.
-                if time.monotonic() > tell_at:
+            if invalid:
+                self._processes.stop()  # Each time: a scheduler or a person may have continued it.
+                if not stopped_for:
+                    tell_at = time.monotonic() + TELL_AFTER_S
+                elif time.monotonic() > tell_at:
                     tell_at = math.inf
-                    say(f"{_gap_of(seat)}; the command is stopped until there are new seats")
-            info = signal.sigtimedwait(WATCHED, min(seat.remaining or LOOK_AGAIN_S, LOOK_S))
+                    say(f"{_gap_of(invalid)}; the command is stopped until there are new seats")
+            elif stopped_for:
+                say(f"{_gap_of(stopped_for)}; the command goes on with {seats_of(stopped_for)}")
+                self._processes.go_on()
+            stopped_for = invalid
+            info = signal.sigtimedwait(WATCHED, min(seats.remaining or LOOK_AGAIN_S, LOOK_S))
             if info is None or info.si_signo not in PASSED:
                 continue
-            if stopped and info.si_signo in ENDING:
+            if stopped_for and info.si_signo in ENDING:
                 self._end()
                 return 128 + info.si_signo
             self._tell(bytes([info.si_signo]), signal.SIGCHLD)
@@ -172,6 +172,15 @@ class _Job:
         os.kill(self._attendant, wake)
 
 
-def _gap_of(seat: CommandSeat) -> str:
+def _environment(seats: CommandSeats) -> dict[str, str]:
+    """The variables of the command; with several features each is a comma-separated list."""
+    return {
+        "LICRAFT_SEAT_ID": ",".join(seat.id for seat in seats.checkouts),
+        "LICRAFT_FEATURE": ",".join(seat.feature for seat in seats.checkouts),
+        "LICRAFT_SERVER": ",".join(seat.server for seat in seats.checkouts),
+    }
+
+
+def _gap_of(seat: Seat) -> str:
     """Why the time of the seats has run out."""
     return seat.last_gap or f"the time of {seats_of(seat)} has run out"

@@ -19,6 +19,9 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 as_json_option = click.option("--json", "as_json", is_flag=True, help="Print JSON, for scripts.")
+display_option = click.option(
+    "--display", metavar="DISPLAY", help="Ask for this display; default: yours, without --host."
+)
 
 _OPTIONS = (
     click.option(

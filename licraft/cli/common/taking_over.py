@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import msgspec
@@ -12,13 +12,13 @@ from licraft.cli.common.attendant import WATCHED
 from licraft.cli.common.first_request import Reply
 from licraft.cli.common.holding import tell_ask
 from licraft.cli.common.options import PoolOptions
-from licraft.client import AsyncClient, Client, Seat
+from licraft.client import AsyncClient, Client, Seat, Seats
 from licraft.client.answers import understand
 from licraft.client.arguments import Functions
-from licraft.client.checkout import checkout_request
+from licraft.client.checkout import checkout_request, refuses_newer_field
 from licraft.client.seats import Hold
 from licraft.client.transport import Answer
-from licraft.errors import ClientError
+from licraft.errors import ClientError, Denied
 from licraft.wire import Authorization, ClientInfo
 
 
@@ -43,11 +43,15 @@ def client_of(pool: PoolOptions, program: dict[str, Any], silent: str = "") -> C
     return client
 
 
-def refusal_in(reply: Reply) -> ClientError | None:
-    """The error in a reply to a checkout, if no other server would answer otherwise."""
+def refusal_in(reply: Reply, wanted: Mapping[str, int]) -> ClientError | None:
+    """The error in a reply to a checkout of one feature, if every server would answer alike."""
     answer = Answer(reply.url, reply.sent_at, reply.status, reply.body)
     refusal = understand(answer, Authorization) if reply.status else None
-    return refusal if isinstance(refusal, ClientError) else None
+    if not isinstance(refusal, ClientError) or refuses_newer_field(refusal):
+        return None  # The client asks an older server again, without the field.
+    if isinstance(refusal, Denied):
+        ((refusal.feature, refusal.count),) = wanted.items()
+    return refusal
 
 
 def take_over(
@@ -56,7 +60,7 @@ def take_over(
     version: str | None,
     on_lost: Callable[[], object],
     grace_s: float,
-) -> Seat:
+) -> Seats:
     """Renew the seats that a server has granted in `reply`, and replace them if they are lost."""
     granted = msgspec.json.decode(reply.body, type=Authorization)
 
@@ -72,4 +76,4 @@ def take_over(
         seat._listen(client._listening, own._tell, heard)
         return seat
 
-    return client._call(keep)
+    return Seats(client, [client._call(keep)])

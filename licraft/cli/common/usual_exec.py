@@ -37,13 +37,16 @@ def run_usual(words: Sequence[str]) -> None:
 
 
 def read(words: Sequence[str]) -> dict[str, Any] | None:
-    """The feature, the command and the options, as `job.run` takes them; None for other words."""
+    """The seats, the command and the options, as `job.run` takes them; None for other words."""
     job: dict[str, Any] = {}
     left = _after_options(words, job)
     if not left or left[0].startswith("-"):
         return None
-    job["feature"], *left = left
+    feature, *left = left
     left = _after_options(left, job)
+    if "=" in feature or (left and "=" in left[0]):
+        return None  # FEATURE=N
+    job["wanted"] = {feature: job.pop("count", 1)}
     if left and left[0] == "--":
         left = left[1:]
     elif left and left[0].startswith("-"):

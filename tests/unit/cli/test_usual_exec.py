@@ -9,7 +9,8 @@ from licraft.cli.common.job import DEFAULT_GRACE_S
 from licraft.cli.common.usual_exec import read
 
 WORDS = ["-n", "--count", "--wait", "--grace", "--", "cad", "true", "-c", "--json", "0", "1", "07"]
-UNSET = {"count": 1, "wait": 0.0, "grace": DEFAULT_GRACE_S}
+WORDS += ["sim=2"]
+UNSET = {"wait": 0.0, "grace": DEFAULT_GRACE_S}
 
 
 def usual_parts(job):
@@ -21,10 +22,10 @@ def seen_fixture():
     """The jobs that the command line runs."""
     seen = []
 
-    def run(pool, feature, command, count, wait, version, grace, kill_after, leave_daemons):
+    def run(pool, wanted, command, wait, version, grace, kill_after, leave_daemons):
         assert (version, kill_after, leave_daemons, pool.as_json) == (None, None, False, False)
-        options = {"count": count, "wait": wait, "grace": grace}
-        seen.append({"feature": feature, "command": command, **options})
+        options = {"wait": wait, "grace": grace}
+        seen.append({"wanted": wanted, "command": command, **options})
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(command_line, "run", run)
@@ -44,7 +45,7 @@ def test_the_usual_words_mean_what_they_mean_to_the_command_line(seen, words):
 
 @pytest.mark.parametrize("words", [["cad", "true"], ["cad", "-n", "2", "--", "sh", "-c", "exit 3"]])
 def test_usual_words_are_read(words):
-    assert read(words)["feature"] == "cad"
+    assert list(read(words)["wanted"]) == ["cad"]
 
 
 @pytest.mark.parametrize(

@@ -27,6 +27,14 @@ def full(count: int = 1, **more) -> Check:
     [
         (Check("cad", 1, True, 1, 0), "Yes: 1 seat of cad is free."),
         (Check("cad", 2, True, 12, 0), "Yes: 12 seats of cad are free."),
+        (
+            Check("cad", 1, True, 1, 0, reuses="shared"),
+            "Yes: the program would share 1 seat of cad with one that is already running.",
+        ),
+        (
+            Check("cad", 2, True, 2, 0, reuses="lingering"),
+            "Yes: 2 seats of cad are still lingering for this user.",
+        ),
         (full(), "No seat of cad: none left, 6 of 6 seats are in use."),
         (full(3), "Not 3 seats of cad: none left, 6 of 6 seats are in use."),
         (

@@ -1,0 +1,61 @@
+"""Features with their counts on the command line: `cad=2 sim`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+import click
+from click.core import ParameterSource
+
+from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.types import Count, by_name
+from licraft.errors import ClientError, UnknownFeature
+
+T = TypeVar("T")
+
+
+def read_wanted(words: Sequence[str], default: int = 1, least: int = 1) -> dict[str, int]:
+    """The seats by feature; a name without a count has `default`."""
+    return by_name(_feature(word, default, least) for word in words)
+
+
+def _feature(word: str, default: int, least: int) -> tuple[str, int]:
+    name, equals, count = word.rpartition("=")
+    if not equals:
+        return word, default
+    if "=" in name:
+        raise click.BadParameter(f"{word!r}: write a space between features, as in cad=2 sim=1")
+    try:
+        return name.strip(), Count(least).convert(count, None, None)
+    except click.BadParameter as error:
+        raise click.BadParameter(error.message, param_hint=f"the count of {name!r}") from None
+
+
+def with_wanted(
+    pool: PoolOptions, words: Sequence[str], count: int, use: Callable[[dict[str, int]], T]
+) -> T:
+    """Call `use` with the seats that `words` and `--count` ask for.
+
+    A feature's name may contain `=`, and earlier releases took a single word for the name. If the
+    word makes no sense as FEATURE=N and the pool has such a feature, it still is the name.
+    """
+    try:
+        wanted = read_wanted(words, count)
+        source = click.get_current_context().get_parameter_source("count")
+        if source is ParameterSource.COMMANDLINE and all("=" in word for word in words):
+            raise click.UsageError("give the count either as FEATURE=N or with --count")
+        return use(wanted)
+    except (click.UsageError, UnknownFeature):
+        if len(words) > 1 or "=" not in words[0] or not _is_feature(pool, words[0]):
+            raise
+    return use({words[0]: count})
+
+
+def _is_feature(pool: PoolOptions, name: str) -> bool:
+    try:
+        with pool.client() as client:
+            client.feature(name)
+    except ClientError:
+        return False
+    return True

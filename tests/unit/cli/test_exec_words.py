@@ -1,0 +1,53 @@
+"""Which words of `licraft exec` are features, and which are the command."""
+
+import click
+import pytest
+
+from licraft.cli import exec as command_line
+from licraft.cli.common import wanted
+
+
+@pytest.fixture(name="read")
+def read_fixture(monkeypatch):
+    monkeypatch.setattr(command_line, "run", lambda _, seats, command, *rest: (seats, command))
+    monkeypatch.setattr(wanted, "_is_feature", lambda pool, name: False)
+    return lambda line: command_line.exec.main(line.split(), standalone_mode=False)
+
+
+@pytest.mark.parametrize(
+    ("line", "seats", "command"),
+    [
+        # As in every release.
+        ("cad sim -- x", {"cad": 1}, "sim -- x"),
+        ("cad make j=2 -- x", {"cad": 1}, "make j=2 -- x"),
+        ("cad ./run=2 -- x", {"cad": 1}, "./run=2 -- x"),
+        ("cad -- sim=2 -- x", {"cad": 1}, "sim=2 -- x"),
+        ("cad N=2 x", {"cad": 1}, "N=2 x"),
+        # With counts.
+        ("cad=2 x y", {"cad": 2}, "x y"),
+        ("cad=2 -- x -- y", {"cad": 2}, "x -- y"),
+        ("cad=2 sim -- x -n 4 -- y", {"cad": 2, "sim": 1}, "x -n 4 -- y"),
+        ("cad sim=2 cam -n 3 -- x", {"cad": 3, "sim": 2, "cam": 3}, "x"),
+        ("--wait 5 cad=1 --grace 5 sim=1 --json -- x", {"cad": 1, "sim": 1}, "x"),
+    ],
+)
+def test_features_and_command(read, line, seats, command):
+    assert read(line) == (seats, tuple(command.split()))
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("cad=1 cad=2 -- x", "given twice"),
+        ("cad=1 sim=0 -- x", "the count of 'sim'"),
+        ("cad=two -- x", "the count of 'cad'"),
+        ("cad=1,sim=2 -- x", "write a space"),
+        ("cad=1 sim=1 --", "Missing argument"),
+        ("cad=2 -n 3 -- x", "either"),
+        ("cad --no-seat-status 256 -- x", "255"),
+    ],
+)
+def test_mistakes_are_usage_errors(read, line, said):
+    with pytest.raises(click.UsageError) as raised:
+        read(line)
+    assert said in raised.value.format_message()
