@@ -1,7 +1,7 @@
 """How long does a report on a year of 10 million events take, and how much memory?
 
 Makes the usage log of an invented year from a seed, has `licraft report usage` read it, and
-measures that process.
+measures that process. Words after `--` name another report, such as `checkouts --csv`.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ YEAR_S = 365 * 86_400
 SERVERS = ("alpha", "beta", "gamma")
 FEATURES = 40
 USERS = 3000
+USAGE = ("usage", "--from", "2025-12-01", "--json")
 _LINES = 20_000
 
 
@@ -89,11 +90,11 @@ def write(folder: Path, events: int, seed: int = 1) -> int:
     return count
 
 
-def measure(folder: Path, *options: str) -> dict[str, float]:
+def measure(folder: Path, *report: str) -> dict[str, float]:
     """Have a report made; its seconds, also of processor time, and its most memory in MB."""
     begun = time.monotonic()
-    command = [sys.executable, "-m", "licraft", "report", "usage", "--from", "2025-12-01"]
-    subprocess.run([*command, "--dir", folder, "--json", *options], check=True, stdout=-3)
+    command = [sys.executable, "-m", "licraft", "report", *(report or USAGE), "--dir", folder]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return {
         "seconds": round(time.monotonic() - begun, 1),
@@ -109,13 +110,15 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--keep", type=Path, help="use, or make, the log in this folder")
     parser.add_argument("--json", type=Path, help="write the figures to this file")
+    parser.add_argument("report", nargs="*", help="the words after `licraft report`")
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as temporary:
         folder = given.keep or Path(temporary)
         if not usage_files(folder):
             print(f"making {write(folder, given.events, given.seed):,} events", flush=True)
         size = sum(path.stat().st_size for path in usage_files(folder))
-        figures = {"events": given.events, "disk_mb": round(size / 1e6), **measure(folder)}
+        used = measure(folder, *given.report)
+        figures = {"events": given.events, "disk_mb": round(size / 1e6), **used}
     print("  ".join(f"{name} {value:,}" for name, value in figures.items()))
     if given.json:
         given.json.write_text(json.dumps(figures) + "\n")

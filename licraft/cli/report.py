@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import gc
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import date, datetime
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,25 +13,22 @@ from licraft.cli.common.failures import NotPossible
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import (
     Columns,
-    at_terminal,
     print_json,
     print_table,
     printable,
     say,
 )
+from licraft.cli.common.report_times import DayOrTime, GivenTime
 from licraft.cli.common.types import Day
 from licraft.errors import UnknownFeature
 from licraft.people import one_machine, one_user
 
 if TYPE_CHECKING:
     from licraft.cli.common.report_groups import Groups
-    from licraft.reports.calendar import Period
-    from licraft.reports.log_lines import Holder, Line
+    from licraft.reports.log_lines import Holder
     from licraft.reports.results import FeatureUsage, Month, Share, UsageReport
-    from licraft.reports.usage import Usage
 
 _ONE_NAME = {"user": one_user, "host": one_machine}
-_BATCH = 20_000
 
 COLUMNS: Columns[FeatureUsage] = {
     "FEATURE": lambda use: use.feature,
@@ -62,6 +57,15 @@ MONTHS: Columns[Month] = {
     "DENIED": lambda month: month.denied,
 }
 
+_dir_option = click.option(
+    "--dir",
+    "folders",
+    type=click.Path(path_type=Path, exists=True, file_okay=False),
+    multiple=True,
+    help="Read a copy of the folder `usage` of a server; repeat for more. No server is asked.",
+)
+_csv_option = click.option("--csv", "as_csv", is_flag=True, help="Print CSV, for spreadsheets.")
+
 
 @click.group()
 def report() -> None:
@@ -88,14 +92,8 @@ def report() -> None:
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="For --by group: a file with lines `user: group` or `group: ann, bob`.",
 )
-@click.option(
-    "--dir",
-    "folders",
-    type=click.Path(path_type=Path, exists=True, file_okay=False),
-    multiple=True,
-    help="Read a copy of the folder `usage` of a server; repeat for more. No server is asked.",
-)
-@click.option("--csv", "as_csv", is_flag=True, help="Print CSV, for spreadsheets.")
+@_dir_option
+@_csv_option
 @click.option("--html", "as_html", is_flag=True, help="Print a page for browsers and printers.")
 @pool_options
 def usage(
@@ -155,6 +153,76 @@ def usage(
         say(note)
 
 
+@report.command()
+@click.option(
+    "--at",
+    type=DayOrTime(),
+    metavar="TIME",
+    help="Only checkouts that were held at this time: 14:05 today, or '2026-11-21 14:05'.",
+)
+@click.option(
+    "--from",
+    "first",
+    type=DayOrTime(),
+    metavar="TIME",
+    help="The first day, or the start time. Default: 30 days before the end.",
+)
+@click.option(
+    "--to",
+    "last",
+    type=DayOrTime(),
+    metavar="TIME",
+    help="The last day, or the end time. Default: now.",
+)
+@click.option("--feature", help="Only this feature.")
+@click.option("--user", help="Only this user.")
+@_dir_option
+@_csv_option
+@pool_options
+def checkouts(
+    pool: PoolOptions,
+    at: GivenTime | None,
+    first: GivenTime | None,
+    last: GivenTime | None,
+    feature: str | None,
+    user: str | None,
+    folders: tuple[Path, ...],
+    as_csv: bool,
+) -> None:
+    """List past checkouts with their start and end (administrator).
+
+    Lists every checkout that was held at any time of the period, also if it began earlier or is
+    still open. Times are in this machine's time zone.
+
+    \b
+    licraft report checkouts --at 14:05 --feature cad
+    licraft report checkouts --from '2026-11-20 08:00' --to '2026-11-20 12:00'
+    licraft report checkouts --user ann --from 2026-10-01 --csv > ann.csv
+    """
+    from licraft.cli.common import checkout_output
+    from licraft.cli.common.past_checkouts import Selection, list_checkouts
+
+    if pool.as_json and as_csv:
+        raise click.UsageError("--json and --csv: give one of them")
+    if at and (first or last):
+        raise click.UsageError("--at is one moment: give it without --from and --to")
+    found = list_checkouts(pool, folders, Selection(at, first, last, feature or "", user or ""))
+    if pool.as_json:
+        checkout_output.print_checkout_json(found)
+    elif as_csv:
+        checkout_output.print_checkout_csv(found.checkouts)
+    else:
+        begin, end = (
+            f"{datetime.fromisoformat(time):%Y-%m-%d %H:%M:%S}" for time in (found.begin, found.end)
+        )
+        when = f"at {begin}" if at else f"from {begin} to {end}"
+        click.echo(f"Checkouts {when}\n" if found.checkouts else f"No checkouts {when}")
+        if found.checkouts:
+            checkout_output.print_checkout_table(found.checkouts)
+    for note in found.notes:
+        say(note)
+
+
 def _report(
     pool: PoolOptions,
     folders: tuple[Path, ...],
@@ -165,7 +233,7 @@ def _report(
     name_of: Callable[[Holder], str] | None,
 ) -> UsageReport:
     """Read the log, and count."""
-    from licraft.cli.common.usage_logs import from_folders, from_pool
+    from licraft.cli.common.usage_logs import follow_log, from_folders, from_pool
     from licraft.reports.calendar import Period
     from licraft.reports.log_lines import LogLines
     from licraft.reports.spans import end_of, midnight, usual_first, whole_hour
@@ -187,29 +255,11 @@ def _report(
     period = Period(max(begin, begun), end)
     usage = Usage(period, feature, name_of, logs.held, _ONE_NAME.get(by))
     lines = LogLines()
-    gc.disable()  # It would look for cycles in millions of events, and there are none.
-    try:
-        _follow(usage, lines.read(logs.logs), period)
-    finally:
-        gc.enable()
+    follow_log(usage.follow, lines.read(logs.logs), period)
     found = usage.report(by, logs.seats, lines.damaged, logs.licensed)
     if feature and not found.features:
         raise UnknownFeature(f"{feature}: nobody has used it, and the pool does not have it")
     return found
-
-
-def _follow(usage: Usage, lines: Iterator[Line], period: Period) -> None:
-    """Have all lines counted, and show on a terminal how far that is."""
-    if not at_terminal():
-        usage.follow(lines)
-        return
-    from rich.console import Console
-    from rich.progress import Progress
-
-    with Progress(console=Console(stderr=True), transient=True) as progress:
-        task = progress.add_task("Reading the usage log", total=1.0)
-        while time := usage.follow(islice(lines, _BATCH)):
-            progress.update(task, completed=(time - period.begin) / (period.end - period.begin))
 
 
 def _names_of(by: str | None, groups: Groups | None) -> Callable[[Holder], str] | None:

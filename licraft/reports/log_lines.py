@@ -14,14 +14,17 @@ from msgspec import Meta, Struct
 from licraft.monitoring.events import SeatChange
 
 MAX_SEATS = 2**20 - 1
+LOOP_WINDOW_MS = 10_000
+"""An event of the kind `summed` stands for checkouts within one such window since the epoch."""
 _PAGE = 4096
 
 
 class Holder(Struct, gc=False):
-    """The user and the machine that held seats, or asked for them."""
+    """The user, the machine and the program that held seats, or asked for them."""
 
     user: str = ""
     host: str = ""
+    app: str = ""
 
 
 class Line(Struct, gc=False):

@@ -15,6 +15,8 @@ from licraft.reports.results import ENOUGH_FOR, UsageReport, cells
 # The signs - + = @, also the minus sign and those of full and small width.
 _SIGNS = "-+=@\u2212\uff0b\uff0d\uff1d\uff20\ufe62\ufe63\ufe66\ufe6b"
 _FORMULA = re.compile(f"""(^|[;|:^~])(?=[ "]*[{_SIGNS}])""")
+_SAFE = re.compile(r"(\w[\w ./@+-]*|[0-9]{4}[0-9T-]{7}([0-9]+[:.+-])+[0-9]+)?", re.ASCII)
+"""Most names, and times in ISO 8601: they need neither an apostrophe nor quotes."""
 _PLAIN = re.compile(r"[\w ./@+-]*")
 
 
@@ -59,11 +61,18 @@ def usage_csv(report: UsageReport) -> str:
 
 def as_csv(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
     """A table with its line of heads (RFC 4180)."""
-    return "".join(",".join(map(_cell, row)) + "\r\n" for row in [heads, *rows])
+    return "".join(map(csv_line, [heads, *rows]))
+
+
+def csv_line(values: Iterable[object]) -> str:
+    """One line of a table."""
+    return ",".join(map(_cell, values)) + "\r\n"
 
 
 def printable(text: str) -> str:
     """The text with a space for each control and direction character, as commands print it."""
+    if text.isprintable():
+        return text
     return "".join(c if c.isprintable() else " " for c in text)
 
 
@@ -71,5 +80,7 @@ def _cell(value: object) -> str:
     """A value as a cell; a text is in quotes unless it is plain."""
     if not isinstance(value, str):
         return "" if value is None else str(value)
+    if _SAFE.fullmatch(value):
+        return value
     text = _FORMULA.sub(r"\1'", printable(value))
     return text if _PLAIN.fullmatch(text) else '"' + text.replace('"', '""') + '"'

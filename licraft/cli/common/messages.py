@@ -37,6 +37,8 @@ def say(text: str) -> None:
 
 def printable(text: str) -> str:
     """Replace control characters by spaces: names come from users and their machines."""
+    if text.isprintable():
+        return text
     return "".join(c if c.isprintable() else " " for c in text)
 
 

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+import gc
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.messages import at_terminal
 from licraft.cli.common.options import PoolOptions
 from licraft.errors import Denied, LicraftError, PoolUnavailable
-from licraft.reports.log_lines import LogLines
+from licraft.reports.calendar import Period
+from licraft.reports.log_lines import Line, LogLines
 from licraft.reports.usage import Held
 from licraft.server.administration.held_seats import held_seats
 
@@ -22,6 +26,7 @@ if TYPE_CHECKING:
 _ANSWER_S = 120.0
 """A server answers two readers at a time, and others wait."""
 
+_BATCH = 20_000
 _CONNECT_S = 5.0
 _PART_BYTES = 64 * 1024
 _TRIED = 100
@@ -97,6 +102,28 @@ def longest_log(pool: PoolOptions, begin: datetime) -> UsageLogs:
     url = min(begun, key=begun.__getitem__)
     log = _lines(pool, url, begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"))
     return UsageLogs(begun[url], now, [log])
+
+
+def follow_log(
+    follow: Callable[[Iterable[Line]], datetime | None], lines: Iterator[Line], period: Period
+) -> None:
+    """Pass the lines to a report in batches, until it returns None; a terminal shows progress."""
+    gc.disable()  # It would look for cycles in millions of events, and there are none.
+    try:
+        times = iter(lambda: follow(islice(lines, _BATCH)), None)
+        if not at_terminal():
+            for _ in times:
+                pass
+            return
+        from rich.console import Console
+        from rich.progress import Progress
+
+        with Progress(console=Console(stderr=True), transient=True) as progress:
+            task = progress.add_task("Reading the usage log", total=period.length_ms / 1000)
+            for time in times:
+                progress.update(task, completed=(time - period.begin).total_seconds())
+    finally:
+        gc.enable()
 
 
 def _offline(client: Client) -> list[OfflineView]:

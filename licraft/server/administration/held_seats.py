@@ -24,7 +24,7 @@ def held_seats(listed: AuthorizationList, offline: Iterable[OfflineView]) -> Hel
             feature=a.feature,
             count=a.count,
             checkout=a.id,
-            client=Holder(a.client.user, a.client.host),
+            client=Holder(a.client.user, a.client.host, a.client.app),
         )
         for a in listed.authorizations
     }
@@ -38,7 +38,7 @@ def held_seats(listed: AuthorizationList, offline: Iterable[OfflineView]) -> Hel
                 feature=seats.feature,
                 count=seats.count,
                 checkout=seats.id,
-                client=Holder(seats.client.user, seats.client.host),
+                client=Holder(seats.client.user, seats.client.host, seats.client.app),
             )
     as_of = {
         server: None if time is None else datetime.fromisoformat(time)

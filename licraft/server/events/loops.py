@@ -19,13 +19,13 @@ from datetime import datetime
 from typing import NamedTuple
 
 from licraft.monitoring.events import LINGERING, EventKind, PoolEvent
+from licraft.reports.log_lines import LOOP_WINDOW_MS
 from licraft.wire import ClientInfo
 
 ALLOWANCE = 100
 BRIEF_S = 1.0
 QUIET_S = 3.0
 """A window is written, and so is a grant without an end, after this long without news."""
-_WINDOW_MS = 10_000
 _HOUR_CHARS = len("2026-11-21T12")
 _MOST_PROGRAMS = 100_000
 
@@ -112,7 +112,7 @@ class Loops:
         """Add a checkout to its window; False if it reaches into the next one."""
         start = _ms(grant)
         end = max(_ms(checkin), start + 1)
-        if start // _WINDOW_MS != (end - 1) // _WINDOW_MS:
+        if start // LOOP_WINDOW_MS != (end - 1) // LOOP_WINDOW_MS:
             return False
         window = self._window(grant.feature, start, now_s)
         window.holds.append(_Hold(grant, checkin, start, end))
@@ -126,7 +126,7 @@ class Loops:
         return event
 
     def _window(self, feature: str, at: int, now_s: float) -> _Window:
-        window = self._windows[feature, at // _WINDOW_MS]
+        window = self._windows[feature, at // LOOP_WINDOW_MS]
         window.changed_s = now_s
         return window
 

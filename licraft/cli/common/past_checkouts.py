@@ -1,0 +1,126 @@
+"""Reads the usage log for `licraft report checkouts`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from pathlib import Path
+
+import click
+
+from licraft.cli.common.failures import NotPossible
+from licraft.cli.common.options import PoolOptions
+from licraft.cli.common.report_times import GivenTime
+from licraft.cli.common.usage_logs import UsageLogs, follow_log, from_folders, from_pool
+from licraft.errors import UnknownFeature
+from licraft.reports.calendar import Period
+from licraft.reports.checkout_rows import CheckoutReport
+from licraft.reports.checkouts import CheckoutHistory
+from licraft.reports.log_lines import Line, LogLines
+from licraft.reports.spans import OLDEST, end_of, midnight, usual_first
+
+_SECOND = timedelta(seconds=1)
+_LOOK_BACK = timedelta(days=7)
+"""Most checkouts are shorter, so a server's log is first read from this long before the period."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The options that select checkouts; an empty feature or user stands for all."""
+
+    at: GivenTime | None
+    first: GivenTime | None
+    last: GivenTime | None
+    feature: str
+    user: str
+
+    def period(self, now: datetime) -> Period:
+        """The selected time; a moment is a whole second, as the table shows times."""
+        today, first, last = now.date(), self.first, self.last
+        if self.at is not None:
+            if self.at.clock is None:
+                raise click.UsageError(
+                    f"--at {self.at.day}: add a time, or list the whole day with --from and --to"
+                )
+            at = self.at.on(today, "--at")
+            if at > now:
+                raise click.UsageError(
+                    f"--at '{_shown(at)}': the usage log ends at {_shown(now)}; give an earlier"
+                    " time, with its day"
+                )
+            return Period(at, at + _SECOND)
+        if last is not None and last.clock is not None:
+            end = min(now, last.on(first.day or today if first else today, "--to"))
+        else:
+            end = end_of(last.day if last else None, now)
+        if first is not None and (first.clock is not None or (first.day or today) > today):
+            begin = first.on(last.day or today if last else today, "--from")
+        else:
+            begin = midnight(first.day if first and first.day else usual_first(end, ""))
+        if begin >= end:
+            raise click.UsageError(
+                f"--from '{_shown(begin)}': expected a time before {_shown(end)}"
+            )
+        return Period(begin, end)
+
+
+def list_checkouts(
+    pool: PoolOptions, folders: Sequence[Path], selection: Selection
+) -> CheckoutReport:
+    """The selected checkouts, from copies of the log or else from the pool."""
+    now = datetime.now().astimezone()
+    if folders:
+        logs = from_folders(folders)
+        # The period excludes its end, and the last event may be a grant.
+        period = selection.period(min(now, (logs.end + timedelta(microseconds=1)).astimezone()))
+    else:
+        period = selection.period(now)
+        since = period.begin - _LOOK_BACK
+        logs = from_pool(pool, since)
+        if logs.begin < since:
+            if (found := _read(logs, period, selection, is_whole=False)) is not None:
+                return found
+            logs.logs.clear()  # Ends that download: a server sends only two at a time.
+            logs = from_pool(pool, midnight(OLDEST))
+    found = _read(logs, period, selection, is_whole=True)
+    assert found is not None
+    return found
+
+
+def _read(
+    logs: UsageLogs, period: Period, selection: Selection, *, is_whole: bool
+) -> CheckoutReport | None:
+    """Make the list; None if the log is not whole and its earlier part is needed."""
+    if logs.begin >= period.end:
+        raise NotPossible(f"the usage log begins at {_shown(logs.begin)}: give a later time")
+    history = CheckoutHistory(period, selection.feature, selection.user, logs.held)
+    lines = LogLines()
+
+    def is_enough() -> bool:
+        return is_whole or not history.needs_earlier_events
+
+    def follow(batch: Iterable[Line]) -> datetime | None:
+        return history.follow(batch) if is_enough() else None
+
+    follow_log(follow, lines.read(logs.logs), Period(logs.begin, logs.end))
+    found = history.report(logs.end, lines.damaged)
+    feature = selection.feature
+    is_unknown = feature and not history.has_checkouts and feature not in (logs.seats or {})
+    if not is_enough() or (is_unknown and not is_whole):
+        return None
+    if is_unknown:
+        raise UnknownFeature(f"{feature}: nobody has used it, and the pool does not have it")
+    if logs.begin > period.begin:
+        if selection.first is None:
+            found.begin = logs.begin.astimezone().isoformat(timespec="seconds")
+        else:
+            found.notes.append(
+                f"the usage log begins at {_shown(logs.begin)}: checkouts that ended earlier are"
+                " not listed"
+            )
+    return found
+
+
+def _shown(time: datetime) -> str:
+    return f"{time.astimezone():%Y-%m-%d %H:%M:%S}"

@@ -1,0 +1,62 @@
+"""Reads the times of `licraft report checkouts`: a day, a time of day, or both."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from datetime import date, datetime, time
+from typing import Any
+
+import click
+
+from licraft import values
+
+_TIME = re.compile(r"(?:(.+)[T ])?([0-9]{1,2})(:[0-9]{2}(?::[0-9]{2})?)(Z|[+-][0-9]{2}:[0-9]{2})?")
+_EXAMPLES = "14:05, 2026-11-21 or '2026-11-21 14:05'"
+_YEARS = range(2000, 9000)
+
+
+@dataclass(frozen=True, slots=True)
+class GivenTime:
+    """The value of an option: at least one of the two is there."""
+
+    day: date | None
+    clock: time | None
+
+    def on(self, today: date, option: str) -> datetime:
+        """The moment in this machine's time zone; a day alone is its midnight."""
+        given = datetime.combine(self.day or today, self.clock or time())
+        if given.year not in _YEARS:
+            raise click.UsageError(f"{option} {given.date()}: expected a year from 2000 to 8999")
+        moment = given.astimezone()
+        if given.tzinfo is None and moment != (other := given.replace(fold=1).astimezone()):
+            exists = moment.replace(tzinfo=None) == given
+            why = (
+                f"that time occurred twice; write {moment.isoformat()} or {other.isoformat()}"
+                if exists
+                else "that time was skipped when the clocks were set forward"
+            )
+            raise click.UsageError(f"{option} '{given}': {why}")
+        return moment
+
+
+class DayOrTime(click.types.StringParamType):
+    """A `GivenTime`, from `14:05`, `2026-11-21`, `2026-11-21 14:05:30` or ISO 8601 with offset."""
+
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> Any:
+        """The day and the time of an option's text."""
+        text = str(value).strip()
+        found = _TIME.fullmatch(text)
+        if found is None and (":" in text or not re.search("[0-9]{4}", text)):
+            self.fail(f"{value!r}: expected a time such as {_EXAMPLES}", param, ctx)
+        day, hour, rest, offset = found.groups() if found else (text, "", "", "")
+        try:
+            clock = time.fromisoformat(f"{hour:0>2}{rest}{offset or ''}") if found else None
+        except ValueError:
+            self.fail(f"{value!r}: expected a time from 00:00 to 23:59:59", param, ctx)
+        try:
+            return GivenTime(values.day(day) if day else None, clock)
+        except ValueError as fault:
+            self.fail(f"{value!r}: expected {fault}", param, ctx)
