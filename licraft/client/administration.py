@@ -120,13 +120,16 @@ class AsyncPoolCalls(ABC):
         server: str | None = None,
         limit: int = 0,
         search: str | None = None,
+        start: str | None = None,
     ) -> AuthorizationList:
         """The checkouts of the pool, with their holders; each given filter narrows the list.
 
         With a `limit` there are at most so many: the checkouts held for the longest time.
-        `search` is a part of a user's, a host's or a program's name.
+        `search` is a part of a user's, a host's or a program's name. To get the following page of
+        a list with a `limit`, pass its `next` as `start`.
         """
         filters = {"feature": feature, "user": user, "server": server, "search": search}
+        filters["from"] = start
         path = asking("/v1/authorizations", limit=str(limit) if limit else None, **filters)
         return await self._request("GET", path, AuthorizationList)
 
