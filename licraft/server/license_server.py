@@ -478,8 +478,8 @@ class LicenseServer:
         """Answer a question of another server of the pool."""
         if body == QUESTION:
             return self._renewals.answer()
-        if body.startswith(QUEUE):
-            return self._queue.answer(body)
+        if body == QUEUE:
+            return self._queue.answer()
         if body.startswith(POLICY):
             await self.access_rules.expect(body.removeprefix(POLICY))
             return b""

@@ -30,8 +30,6 @@ from licraft.wire import Problem
 
 QUESTION = b"queue?"
 """Asks a server for the requests that wait there."""
-_WITH_REASONS = QUESTION + b"reasons"
-_REASONS_SINCE = 4
 MOST = 1000
 _ANSWER_S = 0.4
 _FRESH_S = 1.0
@@ -45,7 +43,7 @@ _AT_ONCE = 500
 class Queued(msgspec.Struct, array_like=True, gc=False):
     """A request as servers tell it to each other; `who` is the id that its client has sent.
 
-    Earlier releases send no `reason`.
+    The usual `reason` is not sent. Earlier releases send none, and ignore the others.
     """
 
     feature: str
@@ -145,11 +143,10 @@ class PoolQueue:
             place=place,
         )
 
-    def answer(self, question: bytes) -> bytes:
+    def answer(self) -> bytes:
         """The requests that wait at this server."""
-        if question == _WITH_REASONS:
-            return _encode(self._own())
-        return _encode([msgspec.structs.astuple(one)[:-1] for one in self._own()])
+        rows = map(msgspec.structs.astuple, self._own())
+        return _encode([row[:-1] if row[-1] == WaitReason.SEATS else row for row in rows])
 
     def _own(self) -> list[Queued]:
         ahead_s = self._here.clock.wall() - self._here.now()
@@ -190,9 +187,8 @@ class PoolQueue:
         known = self._here.state.servers.get(server)
         if known is None or known.knows < _SINCE:
             return None
-        question = _WITH_REASONS if known.knows >= _REASONS_SINCE else QUESTION
         try:
-            return _decode(await self._here.engine.ask(server, question, _ANSWER_S))
+            return _decode(await self._here.engine.ask(server, QUESTION, _ANSWER_S))
         except (PeerUnreachable, msgspec.MsgspecError):
             return None
 

@@ -81,7 +81,7 @@ class Attempt:
         self.is_last = False
         """Whether it was denied, and only checks that the grounds still hold."""
         self.ids: list[str] = []
-        """The ids of the checkouts, whose rights are kept until seats are granted or waited for."""
+        """The checkouts that it gets or replaces: their rights are kept until this try is over."""
         self.counted: set[str] = set()
         """Those of them for which a right was taken."""
         self.lent: set[str] = set()

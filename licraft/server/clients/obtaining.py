@@ -148,6 +148,7 @@ class Obtaining:
                 return ways
             return await self._wait(attempt, ways[0], standing)
         attempt.ids = [request.id or "" for request, _ in ways]
+        attempt.ids += [way.checkout.id for _, way in ways if way.checkout and way.demand]
         self._rights.begin(attempt.ids)
         if now >= attempt.timeouts.deadline_s:
             for request, way in ways:
@@ -181,7 +182,7 @@ class Obtaining:
         wish, waiter, now = attempt.wish, attempt.waiter, self._here.now()
         queue = self._grants.queue(request.feature)
         waits = now < attempt.timeouts.deadline_s
-        if attempt.is_last or (not (waits or wish.is_failover) and self._is_hopeless(standing)):
+        if attempt.is_last or (not waits and self._is_hopeless(attempt, standing)):
             return request, self._admission.denial(Code.NO_SEATS, request)
         is_new = waiter.began_s >= attempt.began_s and not attempt.has_waited
         if not self._waiting.enter(waiter, standing, attempt.timeouts):
@@ -202,9 +203,13 @@ class Obtaining:
         request = next(part for part in wish.parts if part.feature == waiter.standing.feature)
         return request, self._admission.denial(denial, request)
 
-    def _is_hopeless(self, standing: Standing) -> bool:
-        """Whether a request that does not wait would be behind others for which no seats exist."""
-        return standing.blocker is None and self._grants.queue(standing.feature).is_hopeless()
+    def _is_hopeless(self, attempt: Attempt, standing: Standing) -> bool:
+        """Whether a request would be behind others for which the pool was searched in vain."""
+        queue = self._grants.queue(standing.feature)
+        is_exhausted = queue.borrow is not None and not queue.searching
+        if attempt.wish.is_failover or standing.blocker or not (queue.ready and is_exhausted):
+            return False
+        return queue.ready[0].order < self._waiting.order(attempt.waiter, standing.place)
 
     def _set_aside(self, attempt: Attempt) -> None:
         """Set the seats of all requests aside, or none, when the turn of a wish has come."""

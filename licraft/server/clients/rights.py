@@ -24,6 +24,7 @@ from licraft.core.rights import Right
 from licraft.core.site_commands import EndRights, NoteRights, TakeRight
 from licraft.core.state import PoolState
 from licraft.core.table import FeatureSeats
+from licraft.monitoring.events import LINGERING
 from licraft.policies.policy import Demand
 from licraft.proof_texts import vendors_of
 from licraft.server.clients.access_rules import AccessRules
@@ -137,9 +138,18 @@ class Rights:
         """End the rights of those checkouts that are over."""
         ended = tuple(id for id in ids if id not in self._over and self._is_over(id))
         if ended:
+            self._note_lingering(ended)
             self._over.update(ended)
             self._ending = self._here.proposer.submit(EndRights(self._here.name, ended))
             self._ending.add_done_callback(lambda _: self._over.difference_update(ended))
+
+    def _note_lingering(self, ended: Iterable[str]) -> None:
+        """Count the seats that linger after checkouts, before the rights of these end."""
+        lingering = (self._grants.record.get(LINGERING + id) for id in ended)
+        found = tuple(noted for each in lingering if each and (noted := self._lacking(each)))
+        if found:
+            begun = self._state.rights.begun
+            self._here.proposer.submit(NoteRights(self._here.name, begun, found, complete=False))
 
     def refusal(
         self, request: CheckoutRequest, demand: Demand, old: Checkout | None = None

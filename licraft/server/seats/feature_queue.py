@@ -90,10 +90,6 @@ class FeatureQueue:
         """The turn of the first ready request, by which the whole pool serves; 0 without one."""
         return self.ready[0].turn if self.ready else 0
 
-    def is_hopeless(self) -> bool:
-        """Whether a request that does not wait has no chance: others wait after a failed search."""
-        return bool(self.ready and self.borrow and not self.searching)
-
     def reset(self) -> None:
         """Forget the seats that an earlier start of this server had borrowed and set aside."""
         self.set_aside = self.received = 0
