@@ -72,7 +72,11 @@ def note_rights(state: PoolState, command: NoteRights, events: list[Event]) -> O
     for id, feature, count, keys in command.checkouts:
         seats = state.table.features.get(feature)
         version = seats.uncounted if seats is not None else None
-        rights.add(id, Right((command.server,), feature, count, keys, version))
+        kept = state.kept.get(id) if state.version >= 4 else None
+        if kept is None:
+            rights.add(id, Right((command.server,), feature, count, keys, version))
+        elif kept.count:
+            rights.add(id, Right(("",), kept.feature, kept.count, keys, version))
     if command.complete and command.server not in rights.noted:
         rights.noted = (*rights.noted, command.server)
         _end_counting(state)

@@ -78,6 +78,8 @@ class Attempt:
             resumes=wish.wait_s >= SLICE_S,
         )
         self.has_waited = False
+        self.was_refused = False
+        """Whether the log has refused it a right."""
         self.is_last = False
         """Whether it was denied, and only checks that the grounds still hold."""
         self.ids: list[str] = []

@@ -141,32 +141,36 @@ class Obtaining:
 
     async def _try(self, attempt: Attempt) -> _Result:
         """Obtain all seats, or wait for something that is missing."""
-        ways, now = self.standings.ways(attempt), self._here.now()
+        await self._rules.up_to_date()
+        ways = self.standings.ways(attempt)
+        is_over = self._here.now() >= attempt.timeouts.deadline_s
         if isinstance(ways, tuple):
-            standing = self.standings.review(attempt)
-            if standing is None or now >= attempt.timeouts.deadline_s:
-                return ways
-            return await self._wait(attempt, ways[0], standing)
-        attempt.ids = [request.id or "" for request, _ in ways]
-        attempt.ids += [way.checkout.id for _, way in ways if way.checkout and way.demand]
-        self._rights.begin(attempt.ids)
-        if now >= attempt.timeouts.deadline_s:
-            for request, way in ways:
-                if (done := await self._pass_quotas(attempt, request, way)) is not True:
-                    return (request, done) if isinstance(done, Problem) else None
-        needed = [request for request, way in ways if way.takes]
-        standing = self.standings.standing(attempt, ways)
+            standing = None if is_over else self.standings.review(attempt)
+            return ways if standing is None else await self._wait_and_take(attempt, standing)
+        for request, way in ways if is_over else ():
+            if (done := await self._pass_quotas(attempt, request, way)) is not True:
+                return (request, done) if isinstance(done, Problem) else None
+        needed, standing = _needed(ways), self.standings.standing(attempt, ways)
         is_short = any(self.standings.is_short(attempt.waiter, request) for request in needed)
         if standing is not None and (standing.blocker is not None or is_short):
-            request = next(each for each, _ in ways if each.feature == standing.feature)
-            if (refused := await self._wait(attempt, request, standing)) is not None:
-                return refused
-            if not needed or not all(map(attempt.has, needed)):
-                return None
-        else:
-            if not attempt.is_last:
-                self._waiting.lift(attempt.waiter)
-            attempt.set_aside(needed)
+            return await self._wait_and_take(attempt, standing)
+        if needed or not attempt.is_last:
+            self._waiting.lift(attempt.waiter)
+        attempt.set_aside(needed)
+        return await self._commit_and_take(attempt, ways)
+
+    async def _wait_and_take(self, attempt: Attempt, standing: Standing) -> _Result:
+        if (denial := await self._wait(attempt, standing)) is not None:
+            has_moved = attempt.has_waited and not attempt.is_last
+            feature = attempt.waiter.standing.feature if has_moved else standing.feature
+            request = next(part for part in attempt.wish.parts if part.feature == feature)
+            return request, self._admission.denial(denial, request)
+        ways = self.standings.ways(attempt)
+        if isinstance(ways, tuple) or not _needed(ways) or not all(map(attempt.has, _needed(ways))):
+            return None
+        return await self._commit_and_take(attempt, ways)
+
+    async def _commit_and_take(self, attempt: Attempt, ways: Ways) -> _Result:
         # Sharing a seat elsewhere comes last, because it takes another message to undo.
         for request, way in sorted(ways, key=lambda each: each[1].does is Does.JOINS):
             if (done := await self._commit(attempt, request, way)) is not True:
@@ -175,18 +179,15 @@ class Obtaining:
 
     # -- waiting ----------------------------------------------------------------------------
 
-    async def _wait(
-        self, attempt: Attempt, request: CheckoutRequest, standing: Standing
-    ) -> Refused | None:
+    async def _wait(self, attempt: Attempt, standing: Standing) -> Code | None:
         """Wait in the queue. Unless a denial is returned, seats may be aside for the wish then."""
-        wish, waiter, now = attempt.wish, attempt.waiter, self._here.now()
-        queue = self._grants.queue(request.feature)
-        waits = now < attempt.timeouts.deadline_s
+        wish, waiter, queue = attempt.wish, attempt.waiter, self._grants.queue(standing.feature)
+        waits = self._here.now() < attempt.timeouts.deadline_s
         if attempt.is_last or (not waits and self._is_hopeless(attempt, standing)):
-            return request, self._admission.denial(Code.NO_SEATS, request)
+            return Code.NO_SEATS
         is_new = waiter.began_s >= attempt.began_s and not attempt.has_waited
         if not self._waiting.enter(waiter, standing, attempt.timeouts):
-            return request, self._admission.denial(Code.OVERLOADED, request)
+            return Code.OVERLOADED
         if is_new and waits:
             for part in wish.parts:
                 self._denials.waits(as_sent(part))
@@ -198,10 +199,7 @@ class Obtaining:
         self._grants.serve(queue)
         self._borrower.consider(queue, wish.reason)
         denial = await decision
-        if denial is None or denial is Code.NO_QUORUM:
-            return None
-        request = next(part for part in wish.parts if part.feature == waiter.standing.feature)
-        return request, self._admission.denial(denial, request)
+        return None if denial is Code.NO_QUORUM else denial  # The next try finds the cause.
 
     def _is_hopeless(self, attempt: Attempt, standing: Standing) -> bool:
         """Whether a request would be behind others for which the pool was searched in vain."""
@@ -214,7 +212,7 @@ class Obtaining:
     def _set_aside(self, attempt: Attempt) -> None:
         """Set the seats of all requests aside, or none, when the turn of a wish has come."""
         ways = self.standings.ways(attempt)
-        needed = [] if isinstance(ways, tuple) else [each for each, way in ways if way.takes]
+        needed = [] if isinstance(ways, tuple) else _needed(ways)
         if not any(self.standings.is_short(attempt.waiter, request) for request in needed):
             attempt.set_aside(needed)
 
@@ -234,7 +232,9 @@ class Obtaining:
         if lack is None:
             summary = "the seats that are left for this request go to earlier ones that wait"
             return feature_problem(409, Code.NO_SEATS, request.feature, summary)
-        is_informed = attempt.has_waited or attempt.is_last or way.demand is None
+        is_informed = (
+            attempt.has_waited or attempt.is_last or attempt.was_refused or way.demand is None
+        )
         if is_informed or self.standings.is_contested(attempt.waiter, request, room):
             return lack
         # Others may have ended rights that this server has not heard of: the log knows.
@@ -269,6 +269,9 @@ class Obtaining:
         elif way.demand is None or id in attempt.counted:
             return True
         else:
+            ids = [id] if way.checkout is None else [id, way.checkout.id]
+            attempt.ids += ids
+            self._rights.begin(ids)
             effect = await self._rights.take(request, way.demand, way.checkout)
             has = attempt.counted
         if isinstance(effect, Problem):
@@ -284,18 +287,19 @@ class Obtaining:
                 return self._answers.elsewhere(Code.NO_QUORUM, detail)
             await asyncio.sleep(_AGAIN_S)
             return False
-        attempt.uncounted_s = None
-        timeouts = attempt.timeouts
-        if now >= (timeouts.blocked_s if way.does is Does.BOOKED else timeouts.deadline_s):
-            detail = "this server was asked at a bad moment"
-            return self._lack(request, way) or self._answers.elsewhere(Code.NO_QUORUM, detail)
-        return False
+        attempt.uncounted_s, attempt.was_refused = None, True
+        if now < attempt.timeouts.blocked_s and not attempt.is_last:
+            return False
+        detail = "this server was asked at a bad moment"
+        return self._lack(request, way) or self._answers.elsewhere(Code.NO_QUORUM, detail)
 
     # -- granting ---------------------------------------------------------------------------
 
     def _take(self, attempt: Attempt) -> _Result:
         """Grant all requests, if nothing has changed since their seats were set aside."""
-        ways: Ways | Refused = self.standings.ways(attempt)
+        if self._rules.reading is not None:
+            return None
+        ways = self.standings.ways(attempt)
         if isinstance(ways, tuple):
             return None if ways[1].opens else ways
         if not all(_is_ready(attempt, *each) for each in ways):
@@ -322,6 +326,11 @@ class Obtaining:
             sharing.begin(checkout, request.client, known=not wish.is_failover)
         self._borrower.consider(self._grants.queue(request.feature), wish.reason)
         return Got(request, checkout, does)
+
+
+def _needed(ways: Ways) -> list[CheckoutRequest]:
+    """The requests that need free seats."""
+    return [request for request, way in ways if way.takes]
 
 
 def _is_ready(attempt: Attempt, request: CheckoutRequest, way: Way) -> bool:

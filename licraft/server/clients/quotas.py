@@ -7,7 +7,7 @@ for many is not overtaken by later ones for few.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterator
 from dataclasses import dataclass
 
 from msgspec import structs
@@ -47,8 +47,16 @@ class Quotas:
         self._claims = claims
         self._steps = steps
 
-    def room(self, request: CheckoutRequest, way: Way, order: Order, *, overtakes: bool) -> Room:
-        """Check the quotas of a request at a position in the queue.
+    def room(
+        self,
+        request: CheckoutRequest,
+        way: Way,
+        order: Order,
+        claimed: Collection[str],
+        *,
+        overtakes: bool,
+    ) -> Room:
+        """Check the quotas of a request at a position in the queue, which has `claimed` some.
 
         A request that `overtakes` leaves room only for earlier ones that fit now.
         """
@@ -56,15 +64,18 @@ class Quotas:
             return _UNLIMITED
         # The checkout that it replaces leaves it room.
         count = max(0, request.count - (way.checkout.count if way.checkout else 0))
-        names: list[str] = []
-        for name, reason, fits in self._limits(request, way):
+        limits = list(self._limits(request, way))
+        names = tuple(name for name, _, _ in limits)
+        for name, reason, fits in limits:
             if not fits(count):
                 return Room((name,), (name, count), reason)
+        for name, _, fits in limits:
             if count and not fits(count + self._claims.ahead(name, order, fits)):
-                return Room((name,), (name, count))
-            names.append(name)
+                # The earlier request may turn out to be blocked, so this one keeps its claims.
+                kept = tuple(each for each in names if each == name or each in claimed)
+                return Room(kept, (name, count, kept))
         if way.demand is None or not way.demand.reserved or not count:
-            return Room(tuple(names))
+            return Room(names)
         room = self._unreserved(request.feature, count, way.demand, order, overtakes=overtakes)
         return room if room.blocker else Room((*names, *room.quotas))
 

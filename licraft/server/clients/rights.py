@@ -34,7 +34,7 @@ from licraft.server.license.proof import Prover
 from licraft.server.log.here import Here
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.tokens import fields_in
-from licraft.wire import CheckoutRequest, Problem
+from licraft.wire import CheckoutRequest, ClientInfo, Problem
 
 PATIENCE_S = 4.0
 """How long to wait for a commit."""
@@ -67,7 +67,7 @@ class Rights:
         self._over: set[str] = set()
         """The ids whose rights are being ended: a checkout that comes with one needs another."""
         self._begun = 0
-        self._unnoted: Iterator[list[Checkout]] = iter(())
+        self._unnoted: Iterator[list[_Noted | None]] = iter(())
         self._unseen: Iterator[str] = iter(())
         self._noting: asyncio.Future[Outcome] | None = None
         self._ending: asyncio.Future[Outcome] | None = None
@@ -256,7 +256,7 @@ class Rights:
         rights = self._state.rights
         if rights.begun != self._begun:
             self._begun = rights.begun
-            self._unnoted = self._grants.record.parts()
+            self._unnoted = self._lacking_parts()
         if rights.policy or (rights.begun and self._here.name not in rights.noted):
             self._note()
         if rights.held:
@@ -267,23 +267,39 @@ class Rights:
         if _is_under_way(self._noting):
             return
         if self._noting is not None and not _had_effect(self._noting):
-            self._unnoted = self._grants.record.parts()
+            self._unnoted = self._lacking_parts()
         rights = self._state.rights
         found: list[_Noted] = []
         looked_at, complete = 0, True
         for part in self._unnoted:
             looked_at += len(part)
-            found += [noted for checkout in part if (noted := self._lacking(checkout))]
+            found += filter(None, part)
             if looked_at >= _LOOKED_AT or sum(len(keys) for *_, keys in found) >= _COUNTED:
                 complete = False
                 break
         if complete:
-            self._unnoted = self._grants.record.parts()
+            self._unnoted = self._lacking_parts()
         is_first = complete and self._here.name not in rights.noted
         self._noting = None
         if found or is_first:
             command = NoteRights(self._here.name, rights.begun, tuple(found), is_first)
             self._noting = self._here.proposer.submit(command)
+
+    def _lacking_parts(self) -> Iterator[list[_Noted | None]]:
+        """For this server's checkouts and the pool's kept seats, some at a time: what they lack."""
+        for part in self._grants.record.parts():
+            yield list(map(self._lacking, part))
+        ids = iter(list(self._state.kept) if self._state.version >= 4 else ())
+        while some := list(islice(ids, _LOOKED_AT)):
+            yield list(map(self._lacking_kept, some))
+
+    def _lacking_kept(self, id: str) -> _Noted | None:
+        """The note that the right of booked or offline seats lacks since a new policy."""
+        kept = self._state.kept.get(id)
+        if kept is None or not kept.count or self._state.rights.held.get(id, _NONE).keys:
+            return None
+        demand = self._rules.demand(kept.feature, ClientInfo(*kept.client))
+        return None if demand is None else (id, kept.feature, kept.count, demand.keys)
 
     def _lacking(self, checkout: Checkout) -> _Noted | None:
         """The note that a checkout's right still lacks; None if it lacks none."""

@@ -157,8 +157,8 @@ class Standings:
 
     def room(self, waiter: Waiter, request: CheckoutRequest, way: Way) -> Room:
         """Check the quotas of one request."""
-        order = self.order(waiter, request)
-        return self._quotas.room(request, way, order, overtakes=self._overtakes(request))
+        order, claimed = self.order(waiter, request), waiter.standing.quotas
+        return self._quotas.room(request, way, order, claimed, overtakes=self._overtakes(request))
 
     def is_contested(self, waiter: Waiter, request: CheckoutRequest, room: Room) -> bool:
         """Whether an earlier request waits for the quota that blocks this one."""

@@ -1,0 +1,198 @@
+"""A single-process reference for the queue of one feature, written from `docs/seats.rst`."""
+
+from collections import Counter
+from copy import deepcopy
+from dataclasses import dataclass, field
+from itertools import combinations
+
+GROUP = ("ann", "bob")
+
+
+@dataclass(frozen=True)
+class Rules:
+    """What the policy says; `reserved` is a user and a number of seats."""
+
+    each: int | None = None
+    together: int | None = None
+    reserved: tuple[str, int] | None = None
+    lends: bool = False
+    preferred: str = ""
+    closed_to: str = ""
+    overtakes: bool = False
+    lingers_for: str = ""
+
+    def limits(self, user: str) -> list[tuple[tuple[str, ...], int]]:
+        """The limits of a user: whose seats count, and the most."""
+        own = [((user,), self.each)] if self.each else []
+        return own + ([(GROUP, self.together)] if self.together and user in GROUP else [])
+
+    def place(self, user: str) -> int:
+        if self.lends and self.reserved and self.reserved[0] == user:
+            return 1
+        return 5 if user == self.preferred else 100
+
+
+@dataclass
+class Request:
+    """A request for seats; its `number` is its arrival time."""
+
+    number: int
+    user: str
+    count: int
+    is_booking: bool = False
+    is_first: bool = False
+
+
+@dataclass
+class Seat:
+    """Seats in use by the requests with these numbers. Without any they linger."""
+
+    user: str
+    count: int
+    programs: set[int]
+    is_booking: bool = False
+
+
+@dataclass
+class Model:
+    """The seats and the queue. `per_seat` programs of a user may share a seat."""
+
+    licensed: int
+    per_seat: int
+    rules: Rules
+    seats: list[Seat] = field(default_factory=list)
+    waiting: list[Request] = field(default_factory=list)
+
+    def queue(self) -> list[Request]:
+        """The waiting requests in the documented order."""
+        return sorted(
+            self.waiting, key=lambda r: (0 if r.is_first else self.rules.place(r.user), r.number)
+        )
+
+    def used(self, users=None) -> int:
+        return sum(seat.count for seat in self.seats if users is None or seat.user in users)
+
+    def check_in(self, number: int):
+        (seat,) = (seat for seat in self.seats if number in seat.programs)
+        seat.programs.remove(number)
+        if not seat.programs and (seat.is_booking or seat.user != self.rules.lingers_for):
+            self.seats = [each for each in self.seats if each is not seat]
+
+    # -- one request ------------------------------------------------------------------------
+
+    def is_limited(self, request: Request, before=()) -> bool:
+        """Whether a limit has no room for a request, after some others."""
+        return any(
+            self.used(users) + sum(r.count for r in (*before, request) if r.user in users) > most
+            for users, most in self.rules.limits(request.user)
+        )
+
+    def reserved(self) -> tuple[str, int]:
+        return self.rules.reserved if self.rules.reserved and not self.rules.lends else ("", 0)
+
+    def has_own_seats(self, request: Request) -> bool:
+        owner, reserved = self.reserved()
+        return request.user == owner and self.used([owner]) + request.count <= reserved
+
+    def room(self, request: Request) -> int:
+        """The free seats that are not reserved for somebody else."""
+        owner, reserved = self.reserved()
+        kept = max(0, reserved - self.used([owner])) if request.user != owner else 0
+        return self.licensed - self.used() - kept
+
+    def can_ever_fit(self, request: Request) -> bool:
+        owner, reserved = self.reserved()
+        return request.count <= self.licensed - (0 if request.user == owner else reserved)
+
+    def reasons(self, request: Request) -> set[str]:
+        """The reasons that a view may give for a waiting request."""
+        if request.user == self.rules.closed_to:
+            return {"hours"}
+        is_kept = self.room(request) < request.count <= self.licensed - self.used()
+        found = {"limit"} if self.is_limited(request) else set()
+        if is_kept or not self.can_ever_fit(request):
+            found.add("reservation")
+        is_behind = self.queue()[0] is not request
+        if is_behind or request.count > self.licensed - self.used():
+            found.add("seats")
+        return found
+
+    def _reuse(self, request: Request) -> bool:
+        """Give a request a seat that it may share, or that lingers for it."""
+        own = [
+            seat
+            for seat in self.seats
+            if (seat.user, seat.count, seat.is_booking) == (request.user, request.count, False)
+        ]
+        shared = next((seat for seat in own if 0 < len(seat.programs) < self.per_seat), None)
+        lingering = next((seat for seat in own if not seat.programs), None)
+        if shared is not None and not request.is_booking:
+            shared.programs.add(request.number)
+            return True
+        no_more = Request(0, request.user, 0)
+        may_keep = not self.is_limited(no_more) and self.room(no_more) >= 0
+        if lingering is not None and may_keep:
+            lingering.programs.add(request.number)
+            return True
+        return False
+
+    # -- the queue --------------------------------------------------------------------------
+
+    def serve(self, passed_over=()) -> list[Request]:
+        """Grant all that can be granted; returns these requests."""
+        granted = []
+        while (request := self._serve_one(passed_over)) is not None:
+            self.waiting.remove(request)
+            granted.append(request)
+        return granted
+
+    def _serve_one(self, passed_over) -> Request | None:
+        holding_up: set[str] = set()
+        for request in self.queue():
+            if request.user == self.rules.closed_to:
+                continue
+            if self._reuse(request):
+                return request
+            if request in passed_over or self.is_limited(request):
+                continue
+            has_own = self.has_own_seats(request) and request.user not in holding_up
+            may_pass = has_own or (self.rules.overtakes and request.count == 1)
+            if request.count <= self.room(request) and (may_pass or not holding_up):
+                seat = Seat(request.user, request.count, {request.number}, request.is_booking)
+                self.seats.append(seat)
+                return request
+            if self.can_ever_fit(request):
+                holding_up.add(request.user)
+        return None
+
+    def limited(self) -> list[Request]:
+        """The requests that a limit blocks, if all before them that it has room for are granted."""
+        fitting, found = [], []
+        for request in self.queue():
+            (found if self.is_limited(request, fitting) else fitting).append(request)
+        return found
+
+    def outcomes(self, were_limited: list[Request]):
+        """Yield each allowed state after a change, with its grants.
+
+        The seat whose checkin makes room in a limit may go to the next request before the limit's
+        own ones are back in line. Among requests with the same limits the order holds.
+        """
+        limited = [request for request in self.queue() if request in were_limited]
+        for size in range(len(limited) + 1):
+            for late in combinations(limited, size):
+                if all(
+                    later in late or not self._have_same_limits(request, later)
+                    for request in late
+                    for later in limited[limited.index(request) :]
+                ):
+                    model = deepcopy(self)
+                    yield model, model.serve(late) + model.serve()
+
+    def _have_same_limits(self, one: Request, other: Request) -> bool:
+        return self.rules.limits(one.user) == self.rules.limits(other.user)
+
+
+def tally(requests) -> Counter:
+    """Grants without their order among the requests of one user."""
+    return Counter((request.user, request.count) for request in requests)
