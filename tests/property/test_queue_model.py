@@ -312,24 +312,46 @@ MUTANTS = [
     Mutant(
         "a quota goes to whoever commits first",
         {(QuotaClaims, "ahead"): lambda self, quota, order, fits=None: 0},
+        first_seed=10,
     ),
     Mutant(
-        "servers do not publish their claims", {(QuotaClaims, "command"): lambda self, keys: None}
+        "servers do not publish their claims",
+        {(QuotaClaims, "command"): lambda self, keys: None},
+        first_seed=10,
     ),
-    Mutant("a waiting request misses a lingering seat", _without_groups(of_sharing=False)),
-    Mutant("a waiting request misses a shared seat", _without_groups(of_sharing=True)),
-    Mutant("a denial is not checked again", {(Standings, "_untried"): _only_published_offers}),
-    Mutant("sharing depends on the server", {(Offers, "elsewhere"): lambda self, group: []}),
     Mutant(
-        "requests that arrive together take a seat each", {(RemoteSeats, "offer"): _always_first}
+        "a waiting request misses a lingering seat",
+        _without_groups(of_sharing=False),
+        first_seed=20,
     ),
-    Mutant("a booking overtakes", {(WaitQueue, "arrive"): _bookings_arrive_first}),
     Mutant(
-        "a new policy is not applied to the queue", {(WaitQueue, "review_all"): lambda self: None}
+        "a waiting request misses a shared seat", _without_groups(of_sharing=True), first_seed=111
+    ),
+    Mutant(
+        "a denial is not checked again",
+        {(Standings, "_untried"): _only_published_offers},
+        first_seed=66,
+    ),
+    Mutant(
+        "sharing depends on the server",
+        {(Offers, "elsewhere"): lambda self, group: []},
+        first_seed=5,
+    ),
+    Mutant(
+        "requests that arrive together take a seat each",
+        {(RemoteSeats, "offer"): _always_first},
+        first_seed=6,
+    ),
+    Mutant("a booking overtakes", {(WaitQueue, "arrive"): _bookings_arrive_first}, first_seed=1),
+    Mutant(
+        "a new policy is not applied to the queue",
+        {(WaitQueue, "review_all"): lambda self: None},
+        first_seed=88,
     ),
     Mutant(
         "a new policy does not count booked seats",
         {(Rights, "_lacking_kept"): lambda self, id: None},
+        first_seed=45,
     ),
 ]
 

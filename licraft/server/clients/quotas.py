@@ -73,7 +73,7 @@ class Quotas:
             if count and not fits(count + self._claims.ahead(name, order, fits)):
                 # The earlier request may turn out to be blocked, so this one keeps its claims.
                 kept = tuple(each for each in names if each == name or each in claimed)
-                return Room(kept, (name, count, kept))
+                return Room(kept, (name, count, *(each for each in kept if each != name)))
         if way.demand is None or not way.demand.reserved or not count:
             return Room(names)
         room = self._unreserved(request.feature, count, way.demand, order, overtakes=overtakes)

@@ -32,10 +32,10 @@ from licraft.wire import CheckoutRequest, Problem
 Ways = list[tuple[CheckoutRequest, Way]]
 """The requests of a wish, each with the way in which it gets its seats."""
 
-_READY_TOGETHER = 32
-"""How many requests for the same several features are ready at a time.
+_MOVING = 32
+"""How many equal requests go from one line to another as their features and quotas fill up.
 
-Each moves to the queue of whichever feature has no seats. The others stay behind them.
+The others stay in a line of their own behind them, so that an event does not move them all.
 """
 
 
@@ -145,15 +145,7 @@ class Standings:
         # It stays in the queue in which seats are collected for it, as long as it is short of them.
         short = [request for request in needed if self.is_short(waiter, request)] or needed
         request = next((r for r in short if r.feature == waiter.standing.feature), short[0])
-        room = rooms[request.feature]
-        if len(needed) > 1:
-            together = LOCAL + " ".join(each.feature for each in needed)
-            ahead = self._grants.waiting.claims.ahead(together, self.order(waiter, request))
-            if ahead >= _READY_TOGETHER * max(each.count for each in needed):
-                room = Room((together,), together)
-            else:
-                room = Room((*room.quotas, together))
-        return self._in_queue(attempt, ways, request, room)
+        return self._in_queue(attempt, ways, request, rooms[request.feature])
 
     def room(self, waiter: Waiter, request: CheckoutRequest, way: Way) -> Room:
         """Check the quotas of one request."""
@@ -184,6 +176,13 @@ class Standings:
         self, attempt: Attempt, ways: Ways, request: CheckoutRequest, room: Room
     ) -> Standing:
         """The standing of a wish in the queue of one of its features."""
+        if len(ways) > 1 or (room.blocker is not None and _has_several_quotas(ways[0][1])):
+            kind = LOCAL + repr([(r.feature, r.count, w.demand and w.demand.keys) for r, w in ways])
+            ahead = self._grants.waiting.claims.ahead(kind, self.order(attempt.waiter, request))
+            if ahead >= _MOVING * max(each.count for each, _ in ways):
+                room = Room((kind,), kind, room.reason)
+            else:
+                room = Room((*room.quotas, kind), room.blocker, room.reason)
         return Standing(
             request.feature,
             request.count,
@@ -205,3 +204,11 @@ class Standings:
             for request, way in ways
             for group in way.groups
         )
+
+
+def _has_several_quotas(way: Way) -> bool:
+    demand = way.demand
+    if demand is None:
+        return False
+    others = bool(demand.reserved), demand.version is not None, demand.proofs is not None
+    return len(demand.limits) + sum(others) > 1

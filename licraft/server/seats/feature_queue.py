@@ -48,9 +48,9 @@ class FeatureQueue:
     """The requests whose deadline has passed."""
     paused_until_s: float = float("-inf")
     """No request is served before this time (see `WaitQueue.review_all`)."""
-    pinned_turn: int = 0
+    pinned_by: Waiter | None = None
     pinned_until_s: float = float("-inf")
-    """Until this time, unused seats are not lent to requests that wait since after that turn."""
+    """Until this time, unused seats are kept for that request, which fetches another feature's."""
     set_aside: int = 0
     """The seats promised to others, or to requests, by commands that are not committed yet."""
     borrow: OwnBorrow | None = None
@@ -89,6 +89,11 @@ class FeatureQueue:
     def turn(self) -> int:
         """The turn of the first ready request, by which the whole pool serves; 0 without one."""
         return self.ready[0].turn if self.ready else 0
+
+    def pinned_turn(self, now: float) -> int | None:
+        """The turn of the request for which the unused seats are kept; None if they are not."""
+        waiter = self.pinned_by
+        return waiter.turn if waiter and waiter.line and now < self.pinned_until_s else None
 
     def reset(self) -> None:
         """Forget the seats that an earlier start of this server had borrowed and set aside."""

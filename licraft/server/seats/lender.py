@@ -114,8 +114,8 @@ class Lender:
         goes_first = not queue.ready or (borrow.since, borrow.server) < own
         if borrow.server == self._here.name or not goes_first or not self._may_give_to(borrow):
             return 0
-        is_later = (borrow.since, borrow.server) > (queue.pinned_turn, self._here.name)
-        if borrow.hold and is_later and self._here.now() < queue.pinned_until_s:
+        pinned = queue.pinned_turn(self._here.now()) if borrow.hold else None
+        if pinned is not None and (pinned, self._here.name) < (borrow.since, borrow.server):
             return 0
         lendable = seats.lendable(self._here.name) - queue.set_aside
         return max(0, min(self._grants.grantable(queue), lendable, seats.room(borrow.server)))

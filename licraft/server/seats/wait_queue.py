@@ -269,7 +269,7 @@ class WaitQueue:
         if self._is_listed(waiter):
             self._unlist(waiter)
             if old.feature != standing.feature and not (old.blocker or standing.blocker):
-                self._pin(self.queue(old.feature), order[0])
+                self._pin(self.queue(old.feature), waiter)
         waiter.standing, waiter.order = standing, order
         queue = self.busy[standing.feature] = self.queue(standing.feature)
         queue.waiters[waiter] = None
@@ -285,14 +285,15 @@ class WaitQueue:
         if has_timer:
             self._start_timer(waiter)
 
-    def _pin(self, queue: FeatureQueue, turn: int) -> None:
+    def _pin(self, queue: FeatureQueue, waiter: Waiter) -> None:
         """Keep a feature's seats here for a moment, while a request gets those of another one.
 
         Two requests for the same features at two servers would otherwise swap seats forever.
         """
         now = self._clock.now()
-        if now >= queue.pinned_until_s or turn < queue.pinned_turn:
-            queue.pinned_turn, queue.pinned_until_s = turn, now + _SETTLE_S
+        pinned = queue.pinned_turn(now)
+        if pinned is None or waiter.turn < pinned:
+            queue.pinned_by, queue.pinned_until_s = waiter, now + _SETTLE_S
 
     def _lines_of(self, waiter: Waiter, queue: FeatureQueue) -> Iterable[list[Waiter]]:
         """The sorted lists that have a request while it is in a line."""

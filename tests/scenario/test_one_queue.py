@@ -1,0 +1,176 @@
+"""What `tests/property/test_queue_model.py` does not cover: steps, versions, size and fairness."""
+
+import asyncio
+
+import pytest
+
+from licraft.bookings import BookingRequest
+from licraft.clock import iso
+from licraft.server.clients.standings import Standings
+from licraft.server.seats import wait_queue
+from licraft.testing import InProcessPool
+from licraft.wire import (
+    Authorization,
+    CheckoutRequest,
+    CheckoutsAnswer,
+    CheckoutsRequest,
+    ClientInfo,
+    PolicyRequest,
+)
+
+
+@pytest.fixture(name="pool")
+def pool_fixture():
+    return InProcessPool(ttl_s=600.0)
+
+
+def ask(pool, server, user, wait=0.0, feature="cad", **more) -> asyncio.Future:
+    async def answer():
+        request = CheckoutRequest(feature, wait=wait, client=ClientInfo(user=user), **more)
+        return (await pool.checkout(server, request))[1]
+
+    return asyncio.ensure_future(answer())
+
+
+def ask_both(pool, server, user) -> asyncio.Future:
+    request = CheckoutsRequest({"cad": 1, "sim": 1}, 30.0, client=ClientInfo(user=user))
+    return asyncio.ensure_future(pool.checkout_all(server, request))
+
+
+async def install(pool, *rules):
+    text = "number: 1\nrules:\n" + "\n".join(f"- {{{rule}}}" for rule in rules)
+    assert (await pool.server("alpha").install_policy(PolicyRequest(text))).number == 1
+    await pool.advance(1.0)
+
+
+async def listed(pool, server="alpha"):
+    await pool.advance(1.1)
+    return [(row.client.user, row.reason) for row in (await pool.server(server).queue()).waiting]
+
+
+async def test_the_steps_of_a_job_wait_in_order_for_its_booking(pool):
+    async with pool:
+        await pool.install({"cad": 5})
+        await pool.server("alpha").book(
+            BookingRequest("7", {"cad": 1}, client=ClientInfo(user="ann"))
+        )
+        step = await ask(pool, "alpha", "ann", booking="7")
+        waiting = []
+        for server in ("gamma", "beta", "alpha"):
+            waiting.append(ask(pool, server, "ann", 30.0, booking="7"))
+            await pool.advance(1.1)
+        assert await listed(pool) == [("ann", "booking")] * 3
+        assert isinstance(await ask(pool, "gamma", "bob"), Authorization), "they hold up nobody"
+        for each in waiting:
+            await pool.checkin(step.server, step.token)
+            step = await asyncio.wait_for(each, 1.0)
+
+
+async def test_a_booking_goes_before_those_who_came_after_it_was_made(pool):
+    async with pool:
+        await pool.install({"cad": 1})
+        seat, server = await ask(pool, "beta", "carl"), pool.server("gamma")
+        begins = iso(server.state.time_s + 10)
+        await server.book(
+            BookingRequest("7", {"cad": 1}, begins=begins, client=ClientInfo(user="bob"))
+        )
+        await pool.advance(1.1)
+        later = ask(pool, "beta", "ann", 30.0)
+        await pool.advance(13.0)
+        assert await listed(pool) == [("bob", "seats"), ("ann", "seats")]
+        await pool.checkin("beta", seat.token)
+        await pool.advance(1.0)
+        assert server.state.bookings["7"].held
+        later.cancel()
+
+
+async def test_a_loop_of_checkouts_does_not_starve_a_request_that_waits_for_the_same_limit(pool):
+    async with pool:
+        await pool.install({"cad": 9})
+        await install(pool, "limit: cad, for: everyone, together: 1")
+        seat = await ask(pool, "alpha", "ann")
+        waiting = ask(pool, "gamma", "bob", 30.0)
+        assert await listed(pool) == [("bob", "limit")]
+        await pool.checkin("alpha", seat.token)
+        assert not isinstance(await ask(pool, "alpha", "ann"), Authorization)
+        assert isinstance(await asyncio.wait_for(waiting, 1.0), Authorization)
+
+
+async def test_the_claims_of_a_lost_server_hold_up_nobody(pool):
+    async with pool:
+        await pool.install({"cad": 9})
+        await install(pool, "limit: cad, for: everyone, together: 1")
+        seat, lost = await ask(pool, "alpha", "ann"), ask(pool, "gamma", "bob", 30.0)
+        await pool.advance(1.1)
+        later = ask(pool, "beta", "eve", 30.0)
+        pool.crash("gamma")
+        lost.cancel()
+        await pool.checkin("alpha", seat.token)
+        assert isinstance(await asyncio.wait_for(later, 6.0), Authorization)
+
+
+@pytest.mark.parametrize("servers", [("alpha",) * 4, ("beta", "gamma", "alpha", "gamma")])
+async def test_calls_for_the_same_features_are_served_in_order(pool, servers):
+    async with pool:
+        await pool.install({"cad": 1, "sim": 1})
+        _, held = await ask_both(pool, "alpha", "first")
+        waiting = []
+        for server in servers:
+            waiting.append(ask_both(pool, server, server))
+            await pool.advance(1.1)
+        for each in waiting:
+            await pool.checkin("alpha", *(seat.token for seat in held.authorizations))
+            _, held = await asyncio.wait_for(each, 3.0)
+            assert isinstance(held, CheckoutsAnswer)
+
+
+async def test_one_user_cannot_fill_the_queue(pool, monkeypatch):
+    monkeypatch.setattr(wait_queue, "MAX_QUEUE", 40)
+    monkeypatch.setattr(wait_queue, "MAX_PER_USER", 25)
+    async with pool:
+        await pool.install({"cad": 1, "sim": 1})
+        await ask_both(pool, "alpha", "holder")
+
+        async def accepted(user, feature="cad"):
+            asking = [ask(pool, "alpha", user, 30.0, feature) for _ in range(50)]
+            await pool.advance(0.5)
+            assert {each.result().code for each in asking if each.done()} == {"overloaded"}
+            return [each for each in asking if not each.done()]
+
+        farm = await accepted("farm")
+        others = [await accepted("farm", "sim"), await accepted("ann"), await accepted("bob")]
+        assert [len(each) for each in (farm, *others)] == [25, 0, 10, 5]
+        for each in (*farm, *others[1], *others[2]):
+            each.cancel()
+
+
+@pytest.mark.parametrize(
+    "rules",
+    [
+        ["priority: cad, for: boss, place: 1"],
+        ["limit: cad, for: everyone, together: 2"],
+        ["reserve: cad, for: boss, seats: 1"],
+        ["limit: cad, for: everyone, each: 1", "limit: cad, for: everyone, together: 1"],
+    ],
+)
+async def test_a_grant_reviews_no_more_requests_in_a_long_queue_than_in_a_short_one(
+    rules, monkeypatch
+):
+    reviews, ways = [], Standings.ways
+    monkeypatch.setattr(Standings, "ways", lambda *given: reviews.append(1) or ways(*given))
+
+    async def reviews_for_five_grants(length):
+        async with InProcessPool(1, ttl_s=600.0) as pool:
+            await pool.install({"cad": 3})
+            await install(pool, *rules)
+            waiting = [ask(pool, "alpha", f"user{n % 2}", 30.0) for n in range(length)]
+            await pool.advance(2.0)
+            reviews.clear()
+            for each in waiting[:5]:
+                await pool.checkin("alpha", (await asyncio.wait_for(each, 1.0)).token)
+                await pool.advance(0.5)
+            for each in waiting:
+                each.cancel()
+            return len(reviews)
+
+    assert await reviews_for_five_grants(500) <= await reviews_for_five_grants(100) + 10

@@ -1,0 +1,192 @@
+"""Programs share one seat at whichever servers they ask, also through failures."""
+
+import asyncio
+
+import pytest
+from support.scenario_calls import keep
+
+from licraft.testing import InProcessPool
+from licraft.wire import (
+    Authorization,
+    CheckoutRequest,
+    CheckoutsAnswer,
+    CheckoutsRequest,
+    ClientInfo,
+    HeartbeatRequest,
+    PolicyRequest,
+)
+
+TTL_S = 12.0
+BY_HOST = {"share": "host"}
+
+
+@pytest.fixture(name="pool")
+def pool_fixture():
+    return InProcessPool(ttl_s=TTL_S)
+
+
+async def ask(pool, server, id, host="node1", wait=0.0, feature="cad"):
+    request = CheckoutRequest(feature, wait=wait, client=ClientInfo(id, "ann", host))
+    return (await pool.checkout(server, request))[1]
+
+
+def in_use(pool, feature="cad"):
+    return sum(pool.server(name).grants.record.in_use.get(feature, 0) for name in pool.running)
+
+
+async def renew(pool, server, seat):
+    """Send heartbeats as a client does, until the seat is renewed."""
+    while (result := await keep(pool, server, seat.token)).status == "pending":
+        await pool.advance(0.2)
+    assert result.ttl, result
+    seat.id, seat.token = result.id, result.token or seat.token
+
+
+async def lose_beta(pool):
+    pool.crash("beta")
+    await pool.until(lambda: not pool.server("gamma").state.servers["beta"].acts, "it is down")
+
+
+@pytest.mark.parametrize("seats", [1, 30])
+async def test_programs_that_arrive_together_at_all_servers_get_one_seat(pool, seats):
+    async with pool:
+        await pool.install({"cad": seats}, options=BY_HOST)
+        got = await asyncio.gather(*(ask(pool, pool.names[n % 3], str(n)) for n in range(12)))
+        assert len({seat.id for seat in got}) == 1
+        assert len({seat.token for seat in got}) == 12
+        assert in_use(pool) == 1
+
+
+async def test_a_shared_seat_stays_at_its_server_and_ends_with_its_last_program(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST)
+        seats = [await ask(pool, name, name) for name in pool.names]
+        assert {seat.server for seat in seats} == {"alpha"}
+        for _ in range(4):
+            await pool.advance(TTL_S / 3)
+            for seat in seats:
+                await renew(pool, "gamma", seat)
+        assert pool.server("alpha").grants.record.in_use["cad"] == 1
+        for seat in seats:
+            assert in_use(pool) == 1
+            await pool.checkin("beta", seat.token)
+        assert in_use(pool) == 0
+        await pool.advance(1.0)
+        assert not any(server.offers for server in pool.server("beta").state.servers.values())
+
+
+async def test_a_share_limit_holds_for_the_whole_pool(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST | {"share_limit": "2"})
+        first, _ = await ask(pool, "alpha", "1"), await ask(pool, "beta", "2")
+        assert (await ask(pool, "gamma", "3")).code == "no_seats"
+        waiting = asyncio.ensure_future(ask(pool, "gamma", "3", wait=8.0))
+        await pool.advance(1.0)
+        await pool.checkin("alpha", first.token)
+        assert (await waiting).id == first.id
+
+
+async def test_a_new_program_shares_a_seat_that_has_failed_over(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST)
+        first, second = await ask(pool, "beta", "1"), await ask(pool, "beta", "2")
+        await lose_beta(pool)
+        waiting = asyncio.ensure_future(ask(pool, "alpha", "3", wait=8.0))
+        await renew(pool, "gamma", second)
+        await renew(pool, "alpha", first)
+        assert (await waiting).id == first.id == second.id
+        assert in_use(pool) == 1
+
+
+async def test_a_seat_is_offered_again_after_a_restart(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST)
+        first = await ask(pool, "beta", "1")
+        pool.crash("beta")
+        pool.start("beta")
+        await pool.until(pool.server("beta").may_grant, "it is back")
+        await pool.advance(0.5)
+        assert (await ask(pool, "gamma", "2")).id == first.id
+
+
+async def test_a_share_limit_is_not_exceeded_before_all_programs_have_failed_over(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST | {"share_limit": "2"})
+        first, _ = await ask(pool, "beta", "1"), await ask(pool, "beta", "2")
+        await lose_beta(pool)
+        await renew(pool, "gamma", first)
+        assert (await ask(pool, "gamma", "3")).code == "no_seats"
+
+
+@pytest.mark.parametrize(
+    ("new_at", "old_at"), [("alpha", "gamma"), ("gamma", "alpha"), ("gamma",) * 2]
+)
+async def test_a_second_seat_taken_during_a_failure_is_merged(pool, new_at, old_at):
+    async with pool:
+        await pool.install({"cad": 9}, options=BY_HOST)
+        old = await ask(pool, "beta", "1")
+        await lose_beta(pool)
+        new = await ask(pool, new_at, "2")
+        assert new.id != old.id
+        for _ in range(6):
+            await renew(pool, old_at, old)
+            await renew(pool, new_at, new)
+            await pool.advance(TTL_S / 3)
+        assert new.id == old.id
+        assert in_use(pool) == 1
+
+
+async def test_programs_that_have_lost_their_seat_share_the_new_one(pool):
+    async with pool:
+        await pool.install({"cad": 9}, options={"share": "id"})
+        first, second = await ask(pool, "beta", "job"), await ask(pool, "beta", "job")
+        await lose_beta(pool)
+        await pool.until(lambda: pool.server("alpha").state.servers["beta"].reclaimed, within_s=40)
+        await asyncio.gather(renew(pool, "alpha", second), renew(pool, "gamma", first))
+        assert in_use(pool) == 1
+
+
+async def test_a_call_for_several_features_leaves_a_shared_seat_if_it_is_denied(pool):
+    async with pool:
+        await pool.install({"cad": 1, "sim": 1}, options=BY_HOST)
+        cad = await ask(pool, "alpha", "1")
+        sim = await ask(pool, "gamma", "2", "node2", feature="sim")
+        both = CheckoutsRequest({"cad": 1, "sim": 1}, client=ClientInfo("3", "ann", "node1"))
+        assert (await pool.checkout_all("beta", both))[1].code == "no_seats"
+        await pool.checkin("gamma", sim.token)
+        _, answer = await pool.checkout_all("beta", both)
+        assert isinstance(answer, CheckoutsAnswer)
+        assert answer.authorizations[0].id == cad.id
+        await pool.checkin("beta", cad.token, *(each.token for each in answer.authorizations))
+        assert in_use(pool) == 0
+
+
+async def test_a_forwarded_heartbeat_reports_idle_time(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST)
+        policy = "number: 1\nrules:\n- {idle: cad, for: everyone, time: 10m}"
+        await pool.server("alpha").install_policy(PolicyRequest(policy))
+        await pool.advance(0.5)
+        _, second = await ask(pool, "alpha", "1"), await ask(pool, "beta", "2")
+        _, answer = await pool.server("beta").heartbeat(
+            HeartbeatRequest([second.token], idle=[700])
+        )
+        assert (answer.results[0].status, answer.results[0].code) == ("lost", "idle")
+
+
+async def test_a_lingering_seat_follows_its_user_to_another_server(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options={"linger": "1h"})
+        for server in ("alpha", "beta", "gamma", "alpha"):
+            seat = await ask(pool, server, "make")
+            assert isinstance(seat, Authorization), seat
+            await pool.checkin(server, seat.token)
+        assert (await ask(pool, "beta", "other", "node2")).code == "no_seats"
+        assert in_use(pool) == 1
+
+
+async def test_a_denial_names_the_attribute_that_the_program_has_not_sent(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options={"share": "user,host,display"})
+        await ask(pool, "alpha", "1")
+        assert "because it sends no display" in (await ask(pool, "alpha", "2")).detail
