@@ -52,9 +52,8 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     """`POST /v1/authorizations`: `count` seats of `feature`, waiting up to `wait` seconds.
 
     `waited` is for how many seconds the client has asked for them already, here or elsewhere: that
-    is its place in the queue. `instead_of` is the token of a checkout that
-    ends when this one is granted. `booking` names a job: seats that it has booked are taken from
-    its booking.
+    is its place in the queue. `instead_of` is the token of a checkout that ends when this one is
+    granted. `booking` names a job: seats that it has booked are taken from its booking.
     """
 
     feature: Name
@@ -381,6 +380,9 @@ class FeatureView(Struct):
     overdraft: int = 0  # may be used above the licensed seats
     overdrawn: int = 0  # the seats in use above the licensed ones, by the overdraft
     versions: list[VersionView] = []  # the oldest first; empty unless there are several
+    pool_waiting: int | None = None  # at all servers; None while one is of an earlier release
+    waiting_for: dict[str, int] = {}  # the requests that this server knows of, by `WaitReason`
+    wanted: int = 0  # the seats that they ask for, unless they are held back
 
 
 class FeatureList(Struct):

@@ -20,6 +20,7 @@ from licraft.monitoring.alerts import is_alert
 from licraft.monitoring.check import Check
 from licraft.monitoring.events import LINGERING, EventKind, EventList, PoolEvent
 from licraft.monitoring.queue import QueuedView, QueueList
+from licraft.server.administration.queue import MOST
 from licraft.server.administration.watching import Audience, Shown
 from licraft.server.events.nameless import WITH_TEXT
 from licraft.server.license_server import LicenseServer
@@ -62,10 +63,11 @@ def _nameless(call: Call) -> Ask | None:
         return _watching(_nameless_event)
     if call.name == "list_authorizations":
         return _changed(_some_holders, _nameless_holders)
+    if call.name == "queue":
+        return _changed(_some_waiting, _nameless_queue)
     changes: dict[str, Callable[[Any], Any]] = {
         "pool": _public_pool,
         "check": _nameless_check,
-        "queue": _nameless_queue,
         "denials": lambda found: EventList(list(filter(None, map(_nameless_event, found.events)))),
     }
     return _changed(call.ask, changes[call.name]) if call.name in changes else None
@@ -123,9 +125,23 @@ def _no_id(checkout: str) -> str:
     return LINGERING if checkout.startswith(LINGERING) else ""
 
 
+def _some_waiting(server: LicenseServer, _: None, given: Mapping[str, str]) -> Awaitable[Any]:
+    return server.queue(given.get("feature", ""), "", min(int(given.get("limit", MOST)), MOST))
+
+
 def _nameless_queue(found: QueueList) -> QueueList:
     waiting = [
-        QueuedView(w.place, "", w.feature, w.count, _NOBODY, w.server, w.since)
+        QueuedView(
+            w.place,
+            "",
+            w.feature,
+            w.count,
+            _NOBODY,
+            w.server,
+            w.since,
+            reason=w.reason,
+            ahead=w.ahead,
+        )
         for w in found.waiting
     ]
     return QueueList(waiting, found.total, found.usual, found.silent, found.pace, found.held)

@@ -24,6 +24,7 @@ from licraft.api.disk_metrics import disk_metrics
 from licraft.core.outcomes import Code
 from licraft.monitoring import alerts, legacy_alerts
 from licraft.server.license_server import LicenseServer
+from licraft.server.seats.wait_counts import listed, longest_wait_s
 
 AT_ONCE = 10
 """How many features are written before checkouts get their turn."""
@@ -178,9 +179,15 @@ class _Features:
         """This server's part."""
         in_use = _gauge("licraft_seats_in_use", "Seats that programs have from this server")
         allocated = _gauge("licraft_seats_allocated", "Seats that this server may grant by itself")
-        waiting = _gauge("licraft_requests_waiting", "Requests that wait for seats at this server")
+        waiting = _gauge("licraft_requests_waiting", "Requests in the queue at this server")
+        by_reason = GaugeMetricFamily(
+            "licraft_requests_waiting_by_reason",
+            "Requests in the queue at this server, by what they wait for",
+            labels=["feature", "reason"],
+        )
         longest = _gauge(
-            "licraft_longest_wait_seconds", "How long the oldest request has waited at this server"
+            "licraft_longest_wait_seconds",
+            "The longest time that a request at this server has been waiting for seats",
         )
         denials = _denials()
         borrowed = CounterMetricFamily(
@@ -194,10 +201,11 @@ class _Features:
             in_use.add_metric([name], grants.record.in_use.get(name, 0))
             allocated.add_metric([name], grants.allocation(name))
             queue = grants.queues.get(name)
-            requests = queue.waiters if queue else ()
+            requests = listed(queue)
             waiting.add_metric([name], len(requests))
-            oldest_s = min((request.began_s for request in requests), default=now)
-            longest.add_metric([name], now - oldest_s)
+            for waits_for, count in sorted(Counter(r.wait_reason for r in requests).items()):
+                by_reason.add_metric([name, waits_for.value], count)
+            longest.add_metric([name], longest_wait_s(requests, now))
             possible = {reason for rules, reason in self._ruled if rules.about(name)} | _ALWAYS
             for reason in self._reasons | possible:
                 count = counts[name, reason]
@@ -205,7 +213,7 @@ class _Features:
                     denials.add_metric([name, reason], count)
             for source, count in queue.borrowed.items() if queue else ():
                 borrowed.add_metric([name, source], count)
-        yield from (in_use, allocated, waiting, longest, denials, borrowed)
+        yield from (in_use, allocated, waiting, by_reason, longest, denials, borrowed)
 
     def _of_pool(self, features: Sequence[str]) -> Iterator[Metric]:
         """The whole pool's figures."""

@@ -55,6 +55,7 @@ _FEATURE = {
     "in_use": 27,
     "commuters": 0,
     "waiting": 0,
+    "pool_waiting": 0,
     "denied": 0,
     "starts": None,
     "expires": "2027-12-31",
@@ -192,6 +193,8 @@ EXAMPLES: dict[str, Any] = {
                 "client": {"id": "c-17", "user": "ann", "host": "ws12", "pid": 4711, "app": "cad"},
                 "server": "alpha",
                 "since": "2026-11-21T12:00:00Z",
+                "reason": "seats",
+                "ahead": 0,
             }
         ],
         "total": 1,

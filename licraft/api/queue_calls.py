@@ -10,9 +10,11 @@ from licraft.api.access import Access
 from licraft.api.call import Call, Parameter
 from licraft.core.outcomes import Code
 from licraft.monitoring.queue import QueueList
+from licraft.server.administration.queue import MOST
 from licraft.wire import Name
 
 _ClientId = Annotated[str, Meta(min_length=1, max_length=128)]
+_Limit = Annotated[str, Meta(pattern=r"^[1-9][0-9]{0,5}$(?!\n)")]
 _ID = "c-17"
 
 QUEUE_CALLS = (
@@ -23,13 +25,16 @@ QUEUE_CALLS = (
         access=Access.ANY,
         summary="Who waits for seats in the whole pool, in the order in which they are served",
         ask=lambda server, _, parameters: server.queue(
-            parameters.get("feature", ""), parameters.get("id", "")
+            parameters.get("feature", ""),
+            parameters.get("id", ""),
+            int(parameters.get("limit", MOST)),
         ),
         answers={200: QueueList},
         problems={},
         parameters=(
             Parameter("feature", "query", Name, "Only for this feature", "cad"),
             Parameter("id", "query", _ClientId, "Only the client with this id", _ID),
+            Parameter("limit", "query", _Limit, "At most so many; 1,000 unless given", "200"),
         ),
     ),
     Call(

@@ -122,6 +122,8 @@ FIELDS = {
     "in_service": "The seats that servers may grant",
     "unused": "The most seats that one checkout would get now",
     "waiting": "The requests that wait for seats",
+    "pool_waiting": "The requests that wait at all servers; null during an upgrade of the pool",
+    "waiting_for": "The number of waiting requests in the pool, by their reason",
     "denied": "The requests that were denied",
     "commuters": "Seats that no server has: those used offline, and those of bookings",
     "overdraft": "Seats that may be used above the licensed ones",
@@ -306,6 +308,9 @@ _OWN = {
     "QueuedView.reason": (
         "What it waits for: seats, limit, reservation, hours, booking or version"
     ),
+    "FeatureView.wanted": "The seats that the pool's waiting requests compete for",
+    "QueuedView.ahead": "How many of the requests before it compete for seats",
+    "Check.ahead": "How many of the requests before `place` compete for seats",
     "Check.reuses": "shared or lingering if the checkout would use such a seat, else empty",
     "RuleView.text": "What the rule does, in a line",
     "RuleView.idle": "The seats that the reservation keeps, and that are not in use",
@@ -313,7 +318,7 @@ _OWN = {
     "AuthorizationList.total": "How many there are, unless a server does not tell",
     "AuthorizationList.next": "With a `limit`: the `from` for the rest of the list",
     "RuleList.total": "How many rules concern the feature",
-    "QueueList.waiting": "The first 1,000 of those who wait",
+    "QueueList.waiting": "The first 1,000 of those who wait, or up to `limit`",
     "QueueList.pace": "With `feature`: the queue got a seat each so many seconds of late; null if"
     " too few were served, or it stands still",
     "QueueList.held": "With `feature`: for how many seconds its last 50 checkouts were held",

@@ -8,9 +8,10 @@ from fnmatch import fnmatchcase
 import click
 
 from licraft.cli.common.failures import INSTALL
-from licraft.cli.common.headline import kept, used
+from licraft.cli.common.headline import kept, used, waiting
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, print_json, print_table, printable, say
+from licraft.cli.common.place import reasons_text
 from licraft.cli.common.watch import watch_option
 from licraft.wire import AllocationView, FeatureList, FeatureView
 
@@ -22,7 +23,7 @@ COLUMNS: Columns[FeatureView] = {
     "IN SERVICE": lambda seats: seats.deployed,
     "LICENSED": lambda seats: seats.entitled,
     "FREE POOL": lambda seats: seats.free,
-    "WAITING": lambda seats: seats.waiting,
+    "WAITING": waiting,
     "DENIED": lambda seats: seats.denied,
     "EXPIRES": lambda seats: seats.expires,
     "STATUS": lambda seats: _status(seats),
@@ -61,7 +62,8 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     VERSION has the newest version that is licensed or, of several, the seats for each.
     LICENSED are the seats that the license codes grant. Unless they are retired, they are IN
     SERVICE: at the servers, or in the FREE POOL from which servers borrow. Idle seats that are
-    reserved or booked are KEPT. With FEATURE, the seats of that feature at each server.
+    reserved or booked are KEPT. WAITING counts the requests in the whole pool, DENIED only those
+    at the server that answers. With FEATURE, the seats of that feature at each server.
 
     \b
     licraft features
@@ -81,7 +83,7 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
         seats
         for seats in everything
         if (match is None or fnmatchcase(seats.feature, match))
-        and (not troubled or seats.warning or seats.waiting or seats.status != "valid")
+        and (not troubled or seats.warning or waiting(seats) or seats.status != "valid")
     ]
     if pool.as_json:
         print_json(FeatureList(found))
@@ -138,7 +140,8 @@ def _show_one(pool: PoolOptions, seats: FeatureView) -> None:
         f"{others}; {seats.free} in the free pool",
         "free": ", ".join(f"{v.free} for {v.version or 'any'}" for v in seats.versions),
         "overdraft": f"{seats.overdrawn} of {seats.overdraft} in use" if seats.overdraft else "",
-        "demand": f"{seats.waiting} waiting, {seats.denied} denied",
+        "demand": f"{waiting(seats)} waiting, {seats.denied} denied",
+        "waiting": reasons_text(seats.waiting_for) if seats.pool_waiting else "",
         "borrowing": f"{'on' if seats.borrowing.enabled else 'off'},"
         f" {seats.borrowing.pending} under way",
     }

@@ -6,7 +6,7 @@ import click
 
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, fitted, listed, print_json, print_table, say, since
-from licraft.cli.common.place import waited_of_late
+from licraft.cli.common.place import reason_text, waited_of_late
 from licraft.cli.common.watch import watch_option
 from licraft.monitoring.queue import QueuedView, QueueList
 
@@ -21,6 +21,7 @@ _COLUMNS: Columns[QueuedView] = {
     "WAITS FOR": lambda waits: since(waits.since),
     "SERVER": lambda waits: waits.server,
     "PRIORITY": lambda waits: {_USUAL: None, _FIRST: "first"}.get(waits.priority, waits.priority),
+    "REASON": lambda waits: reason_text(waits.reason),
     "ID": lambda waits: waits.id,
 }
 
@@ -34,7 +35,8 @@ def queue(pool: PoolOptions, feature: str | None, first: str | None) -> None:
     """Show who waits for seats, and who is next.
 
     It is one order for the whole pool: a lower PRIORITY comes first, by the policy, and of equal
-    ones the request that has waited for longer.
+    ones the request that has waited for longer. REASON says why it waits. A request that waits for
+    a limit, for opening hours or for its booking holds up nobody else.
 
     \b
     licraft queue cad --watch

@@ -7,7 +7,7 @@ import msgspec
 
 from licraft.cli.common.failures import MAJORITY
 from licraft.cli.common.first_request import view
-from licraft.cli.common.headline import concerns, headline, shown_servers, used
+from licraft.cli.common.headline import concerns, headline, shown_servers, used, waiting
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import fitted, print_json, print_table, printable, say, some
 from licraft.cli.common.watch import watch_option
@@ -80,7 +80,7 @@ def _show_features(features: list[FeatureView]) -> None:
     """Print the table of features; of many, those with trouble or in demand."""
     shown = features
     if len(features) > _MOST_FEATURES:
-        wanted = sorted(features, key=lambda f: (not f.warning, -f.waiting, -used(f)))
+        wanted = sorted(features, key=lambda f: (not f.warning, -waiting(f), -used(f)))
         shown = wanted[:_MOST_FEATURES]
     print_features(_FEATURES, shown, ("WAITING", "FREE POOL"))
     if rest := len(features) - len(shown):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 import click
 
@@ -12,11 +13,17 @@ from licraft.cli.common.options import PoolOptions, display_option, pool_options
 from licraft.cli.common.output import Columns, fitted, print_json, print_table, seats, since
 from licraft.cli.common.place import place_text
 from licraft.cli.common.types import Count
+from licraft.errors import ClientError
 from licraft.monitoring.check import Check
+from licraft.monitoring.queue import QueuedView, QueuePlace
 from licraft.people import same_user
 from licraft.wire import AuthorizationView, ClientInfo
 
+if TYPE_CHECKING:
+    from licraft.client import Client
+
 _SHOWN = 10
+_OWN = 3
 
 _HOLDERS: Columns[AuthorizationView] = {
     "USER": lambda checkout: checkout.client.user,
@@ -62,6 +69,7 @@ def why(
     asker = client_info(user, host, None)
     with pool.client() as client:
         check = client.check(feature, count, version, asker.user, asker.host, display)
+        queued = [] if pool.as_json or check.granted else _own_requests(client, feature, asker)
     if pool.as_json:
         print_json(check)
         return OK if check.granted else DENIED
@@ -71,12 +79,26 @@ def why(
         print_table(_HOLDERS, check.holders[:_SHOWN])
         if len(check.holders) > _SHOWN:
             click.echo(f"and more: `licraft holders --feature {shlex.quote(feature)}`")
-    steps = list(advice(check, asker))
+    steps = [*map(_own_place, queued[:_OWN]), *advice(check, asker)]
     if steps:
         click.echo()
     for what, how in steps:
         click.echo(fitted(f"{what + ':':<18} {how}"))
     return OK if check.granted else DENIED
+
+
+def _own_requests(client: Client, feature: str, asker: ClientInfo) -> list[QueuedView]:
+    """The asker's requests that are in the queue already."""
+    try:
+        waiting = client.queue(feature).waiting
+    except ClientError:
+        return []  # Version 0.1 does not list them, and the answer is useful without them.
+    return [request for request in waiting if same_user(request.client.user, asker.user)]
+
+
+def _own_place(request: QueuedView) -> tuple[str, str]:
+    place = QueuePlace(request.place, request.reason, request.ahead)
+    return "Already waiting", f"{request.client.host or 'a program'} is {place_text(place)}"
 
 
 def answer(check: Check) -> str:
@@ -128,7 +150,7 @@ def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[st
     many = f" -n {check.count}" if check.count > 1 else ""
     yield "Wait for it", f"licraft exec {feature}{many} --wait 1h -- COMMAND"
     if check.place:
-        yield "Your place", place_text(check.place, check.usual)
+        yield "Your place", place_text(QueuePlace(check.place, ahead=check.ahead), check.usual)
     if check.unused:
         yield "Ask for fewer", f"{seats(check.unused)} could be had now"
     own = [holder for holder in check.holders if same_user(holder.client.user, asker.user)]
@@ -144,7 +166,8 @@ def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[st
         held = f"{seats(longest.count)} for {since(longest.granted_at)}"
         yield "Ask for one back", f"{longest.client.user} on {longest.client.host} has had {held}"
         yield "Send a note", f"licraft ask {feature} --note TEXT"
-    if check.in_service - check.in_use >= check.count and not check.waiting:
+    others_wait = check.waiting if check.ahead is None else check.ahead
+    if check.in_service - check.in_use >= check.count and not others_wait:
         yield "Administrator", f"licraft features {feature} shows where the unused seats are"
     elif check.holders:
         yield "Administrator", "licraft revoke ID takes seats back at once"

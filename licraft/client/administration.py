@@ -181,12 +181,17 @@ class AsyncPoolCalls(ABC):
         path = asking("/v1/denials", feature=feature, user=user)
         return (await self._request("GET", path, EventList)).events
 
-    async def queue(self, feature: str | None = None, id: str | None = None) -> QueueList:
+    async def queue(
+        self, feature: str | None = None, id: str | None = None, limit: int | None = None
+    ) -> QueueList:
         """The requests that wait for seats in the whole pool, in the order of serving.
 
-        `id` is one of those in `waiting`: then only the requests of that client.
+        `id` is one of those in `waiting`: then only the requests of that client. `limit` lists more
+        or fewer than 1,000.
         """
-        return await self._request("GET", asking("/v1/queue", feature=feature, id=id), QueueList)
+        most = None if limit is None else str(limit)
+        path = asking("/v1/queue", feature=feature, id=id, limit=most)
+        return await self._request("GET", path, QueueList)
 
     def events(
         self,

@@ -10,12 +10,13 @@ from weakref import WeakKeyDictionary
 
 from licraft.client.administration import AsyncPoolCalls
 from licraft.errors import LicraftError
+from licraft.monitoring.queue import HELD_BACK, QueuePlace
 
 FIRST_S = 1.0
 """A program that is served sooner is not told its place."""
 EACH_S = 10.0
 
-OnWaiting = Callable[[int, Optional[float]], object]
+OnWaiting = Callable[[QueuePlace, Optional[float]], object]
 """A function for the place, and for how long people have usually waited, if that is known."""
 
 
@@ -34,7 +35,7 @@ _waits: WeakKeyDictionary[AsyncPoolCalls, list[_Wait]] = WeakKeyDictionary()
 def place_told(
     pool: AsyncPoolCalls, features: Iterable[str], on_waiting: OnWaiting | None
 ) -> Iterator[None]:
-    """Within this, have `on_waiting` called with the place in the queue whenever it is another.
+    """Within this, have `on_waiting` called whenever the place in the queue or its reason changes.
 
     For several features it is the place in the queue where the request is furthest back.
     """
@@ -50,7 +51,7 @@ def place_told(
 
 
 async def _tell(pool: AsyncPoolCalls, wait: _Wait, on_waiting: OnWaiting) -> None:
-    place, pause_s = 0, FIRST_S
+    told, pause_s = None, FIRST_S
     while True:
         await asyncio.sleep(pause_s)
         pause_s = EACH_S
@@ -58,15 +59,20 @@ async def _tell(pool: AsyncPoolCalls, wait: _Wait, on_waiting: OnWaiting) -> Non
             found = [await _place(pool, wait, feature) for feature in wait.features]
         except LicraftError:
             continue  # No server answers, or one of version 0.1, which does not know.
-        now, usual_s = max(found, key=lambda each: each[0])
-        if now not in (0, place):
-            place = now
+        place, usual_s = max(found, key=lambda each: each[0])
+        if place and told != (place, place.reason, place.ahead):
+            told = place, place.reason, place.ahead
             on_waiting(place, usual_s)
 
 
-async def _place(pool: AsyncPoolCalls, wait: _Wait, feature: str) -> tuple[int, float | None]:
+async def _place(
+    pool: AsyncPoolCalls, wait: _Wait, feature: str
+) -> tuple[QueuePlace, float | None]:
     """The place in one feature's queue, 0 for none, and the usual waiting time there."""
     found = await pool.queue(feature, pool.info.id)
     before = [each for each in _waits[pool] if feature in each.features].index(wait)
-    place = found.waiting[before].place if before < len(found.waiting) else 0
-    return place, found.usual.get(feature)
+    if before >= len(found.waiting):
+        return QueuePlace(0), None
+    own = found.waiting[before]
+    usual_s = None if own.reason in HELD_BACK else found.usual.get(feature)
+    return QueuePlace(own.place, own.reason, own.ahead), usual_s

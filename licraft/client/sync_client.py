@@ -188,8 +188,8 @@ class Client(OfflineCalls):
             only if this program or its machine stood still.
         on_suspended(seat, seconds_left): is called when no server renews the seat, still valid.
         on_resumed(seat): is called when a server renews it again.
-        on_waiting(place, usual_s): is called with the place in the queue, from 1 on, whenever that
-            is another; and with the seconds that people have waited of late, or None.
+        on_waiting(place, usual_s): is called with the place in the queue, from 1 on, whenever it
+            or `place.reason` changes; and with the seconds that people have waited lately, or None.
         shared: use one seat with all parts of the program that ask for the same with `shared`.
         on_asked(seat, by, note): is called when a colleague asks for the seat, which stays.
 

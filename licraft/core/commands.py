@@ -16,6 +16,7 @@ from typing import ClassVar
 
 from licraft.core.license import LicenseFile
 from licraft.core.versions import since
+from licraft.core.waiting import WaitCounts
 
 
 class Command:
@@ -148,7 +149,7 @@ class ServerUp(Command):
 
 @dataclass(frozen=True, slots=True)
 class RenewLease(Command):
-    """Renew a server's lease, and report its seats in use and the time.
+    """Renew a server's lease, and report its seats in use, its waiting requests and the time.
 
     `wall_s` is the time that the server believes, in seconds since 1970 on the scale of
     `PoolState.clock_s`. `real_s` is its wall clock, believed or not.
@@ -161,6 +162,7 @@ class RenewLease(Command):
     wall_s: int
     real_s: int = field(default=0, metadata=since(4))
     slow_disk: bool = field(default=False, metadata=since(4))
+    waiting: dict[str, WaitCounts] = field(default_factory=dict, metadata=since(4))
 
 
 @dataclass(frozen=True, slots=True)

@@ -21,7 +21,7 @@ from licraft.core.policy import NO_POLICY, PolicyFile
 from licraft.core.rights import Rights
 from licraft.core.table import AllocationTable
 from licraft.core.versions import since
-from licraft.core.waiting import QuotaTurns, Waiting
+from licraft.core.waiting import QuotaTurns, WaitCounts, Waiting
 
 _UNIX_EPOCH_DAY = date(1970, 1, 1).toordinal()
 
@@ -89,6 +89,8 @@ class ServerState:
     """Its waiting requests, by the quota that they need."""
     offers: dict[str, int] = field(default_factory=dict, metadata=since(4))
     """The groups for which it has a shared or lingering seat, with the log index of each offer."""
+    waiting: dict[str, WaitCounts] = field(default_factory=dict, metadata=since(4))
+    """Its waiting requests by feature, as it last reported."""
 
     @property
     def votes(self) -> bool:

@@ -17,6 +17,9 @@ QuotaTurns = tuple[tuple[int, tuple[int, ...]], ...]
 `server.seats.quota_claims` says which turns.
 """
 
+WaitCounts = dict[str, tuple[int, int]]
+"""The requests that wait for one feature, by their reason: their number, and their seats."""
+
 
 @dataclass(slots=True)
 class Waiting:

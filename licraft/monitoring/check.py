@@ -16,6 +16,7 @@ class Check(Struct):
     many seconds people have waited of late. If a rule refuses the checkout, `say` is that rule's
     message, and `opens` when its hours end. `summary` and `cause` are those of the problem.
     `reuses` is `shared` or `lingering` if the checkout would use such a seat instead of a free one.
+    `ahead` counts the requests before `place` that compete for seats.
     """
 
     feature: str
@@ -37,3 +38,4 @@ class Check(Struct):
     summary: str = ""
     cause: str = ""
     reuses: str = ""
+    ahead: int | None = None

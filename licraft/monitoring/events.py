@@ -83,7 +83,7 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     count: int = 0
     checkout: str = ""
     client: ClientInfo | None = None
-    reason: str = ""  # of a denial: the `code` of the problem that the client got
+    reason: str = ""  # of a denial: the `code` that the client got; of a wait: a `WaitReason`
     help: str = ""  # what would have helped; of an ask: its note
     other: str = ""  # the other server of a move; for seats, their source
     seconds: float = 0.0  # for how long seats were held, or a request had waited

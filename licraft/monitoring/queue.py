@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
+from enum import Enum
 
 from msgspec import Struct
 
 from licraft.wire import ClientInfo
 
 
-class WaitReason(StrEnum):
+class WaitReason(str, Enum):
     """What a request in the queue waits for."""
+
+    __str__ = str.__str__
 
     SEATS = "seats"
     """Free seats, which go to earlier requests first."""
@@ -26,11 +28,29 @@ class WaitReason(StrEnum):
     """Seats that are licensed for the version that it needs."""
 
 
+HELD_BACK = frozenset({WaitReason.LIMIT, WaitReason.HOURS, WaitReason.BOOKING})
+"""The reasons for which a request does not compete for seats: more seats would not help it."""
+
+
+class QueuePlace(int):
+    """A position in a queue, from 1 on, with the `reason` and `ahead` of its `QueuedView`."""
+
+    reason: str
+    ahead: int | None
+
+    def __new__(cls, place: int, reason: str = "", ahead: int | None = None) -> QueuePlace:
+        """Earlier releases send neither `reason` nor `ahead`."""
+        self = super().__new__(cls, place)
+        self.reason, self.ahead = reason, ahead
+        return self
+
+
 class QueuedView(Struct, omit_defaults=True):
     """A request that waits for `count` seats; `place` is its position in the feature's queue.
 
     `id` is the client's, and stays while it waits. A lower `priority` is served first. `reason` is
-    a `WaitReason`; earlier releases send none.
+    a `WaitReason`. `ahead` counts the requests before it that are not `HELD_BACK`. Earlier releases
+    send neither.
     """
 
     place: int
@@ -42,10 +62,11 @@ class QueuedView(Struct, omit_defaults=True):
     since: str
     priority: int = 100
     reason: str = ""
+    ahead: int | None = None
 
 
 class QueueList(Struct):
-    """`GET /v1/queue`: the first 1,000 requests that wait.
+    """`GET /v1/queue`: the first 1,000 requests that wait, or as many as `limit` asks for.
 
     `usual` says how many seconds people have waited of late, by feature: half of them waited for
     less. A feature that nobody waited for is left out. The requests at a `silent` server are

@@ -97,6 +97,7 @@ from licraft.server.seats.lender import Lender
 from licraft.server.seats.moves import Moves
 from licraft.server.seats.record_log import RecordLog, boot_id
 from licraft.server.seats.reports import Reports
+from licraft.server.seats.wait_counts import counts_by_feature
 from licraft.wire import HeartbeatRequest
 
 
@@ -136,7 +137,9 @@ class LicenseServer:
         self._here = here = Here(config, clock, replicated, engine, proposer)
         self._time = time = PoolTime(here)
         self.lease = lease = ServerLease(here, time)
-        self._renewals = Renewals(here, lease, self._in_use)
+        self._renewals = Renewals(
+            here, lease, self._in_use, lambda: counts_by_feature(self.grants.waiting)
+        )
 
         # The events, for watchers.
         self.events = events = Events(name, clock)
@@ -211,7 +214,7 @@ class LicenseServer:
         # Its administrators.
         self._audit_log = audit_log = AuditLog(config.data_dir / "audit.log")
         self.kept = kept = KeptSeats(replicated, rules)
-        self._history = history = UseHistory(replicated, grants, denials, clock, kept)
+        self._history = history = UseHistory(name, replicated, grants, denials, clock, kept)
         trouble = Trouble(
             here,
             lease,

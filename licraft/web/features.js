@@ -10,6 +10,7 @@ import { batch, html, signal } from "./library.js";
 import { endsSoon, FILTERS, order, ORDERS, passing, reading } from "./order.js";
 import { sought } from "./search.js";
 import { feature, featuresRead, granting, offline, unused, wanted } from "./state.js";
+import { heldBack } from "./wait-reasons.js";
 import { count, figure, lastDay } from "./words.js";
 
 const AT_ONCE = 60;
@@ -147,10 +148,12 @@ function Row({ name, open }) {
 /** What is not as it should be, in words. */
 function Notes({ seats }) {
   const more = wanted(seats);
+  const queued = seats.pool_waiting ?? 0;
   const denied = times(deniedOfLate.value.get(seats.feature));
   const days = seats.expires_in_days;
   return html`<ul class="notes">
     ${more > 0 && html`<li class="wait">${more} waited for</li>`}
+    ${queued > 0 && (queued !== more || heldBack(seats) > 0) && html`<li class="soft">${queued} in the queue</li>`}
     ${denied > 0 && html`<li class="bad" title="Requests of the last hour: each new try counts">${denied} denied</li>`}
     ${seats.status !== "valid" && html`<li class="bad">${seats.status.replaceAll("_", " ")}</li>`}
     ${

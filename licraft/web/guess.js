@@ -5,6 +5,7 @@ import { silence, useHolders } from "./holders.js";
 import { useBookings, useOffline } from "./kept.js";
 import { useMemo } from "./library.js";
 import { feature, pool, unused } from "./state.js";
+import { competes } from "./wait-reasons.js";
 import { span } from "./words.js";
 
 /** Fewer checkouts that lasted longer than a present one say nothing of its end. */
@@ -78,7 +79,7 @@ const about = (seconds) => (seconds < 60 ? "less than a minute" : `about ${span(
 /** How long others have waited for a feature, unless the queue belies that. */
 function usually({ usual, waiting }, name) {
   if (!Object.hasOwn(usual, name)) return "Too few seats came back of late for a guess.";
-  return waiting.some((one) => age(one.since) > 2 * usual[name] + SLACK_S)
+  return waiting.some((one) => competes(one) && age(one.since) > 2 * usual[name] + SLACK_S)
     ? `The queue is slower than the usual ${span(usual[name])}, and too few seats came back for a guess.`
     : `Others have waited ${span(usual[name])} of late.`;
 }

@@ -14,6 +14,7 @@ import {
   used,
   wanted,
 } from "./state.js";
+import { heldBack, isFull } from "./wait-reasons.js";
 import { count, figure, listed, moment, sentence, spelled } from "./words.js";
 
 const counts = (server) => !["joining", "removing"].includes(server.state);
@@ -79,21 +80,24 @@ function ofSeats() {
   if (waited.length) {
     const seats = features.value.reduce((sum, one) => sum + wanted(one), 0);
     const rest = `${sentence(spelled(seats))} more ${seats > 1 ? "seats are" : "seat is"} waited for.`;
-    return { bad: say(waited, "is full", "are full"), rest, waited };
+    const state = features.value.filter(wanted).every(isFull) ? "full" : "short of seats";
+    return { bad: say(waited, `is ${state}`, `are ${state}`), rest, waited };
   }
   const ended = named((seats) => seats.status !== "valid");
   if (ended.length) {
     return { bad: say(ended, "has no valid license", "have no valid license"), rest: "" };
   }
   const full = named((seats) => seats.deployed && !unused(seats) && !seats.reserved);
-  if (full.length) return { bad: say(full, "is full", "are full"), rest: "Nobody waits." };
+  const held = features.value.reduce((sum, one) => sum + heldBack(one), 0);
+  const others = held ? `${count(held, "request is", "requests are")} waiting, but not for free seats.` : "";
+  if (full.length) return { bad: say(full, "is full", "are full"), rest: others || "Nobody waits." };
   const kept = named((seats) => seats.reserved && !unused(seats));
-  if (kept.length) return { bad: "", rest: `Only reserved seats of ${listed(kept)} are left.` };
+  if (kept.length) return { bad: "", rest: `Only reserved seats of ${listed(kept)} are left. ${others}`.trim() };
   const { concerns = [], trouble = [] } = pool.value;
   // Guests get no concerns, only a line of text if there is an alert.
   const hasAlert = concerns.length ? concerns.some(({ severity }) => severity !== "info") : trouble.length > 0;
   const well = hasAlert || !pool.value.servers.filter(counts).every(isHealthy) ? "Every" : "All is well: every";
-  return { bad: "", rest: `${well} feature has free seats.` };
+  return { bad: "", rest: `${well} feature has free seats. ${others}`.trim() };
 }
 
 /** The servers and seats in figures. */

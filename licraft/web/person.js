@@ -11,6 +11,7 @@ import { useGuess } from "./guess.js";
 import { html, useState } from "./library.js";
 import { askToRevokeAll, byFeature } from "./revoke.js";
 import { granting, names } from "./state.js";
+import { competes, forSeat, waitReason } from "./wait-reasons.js";
 import { seatsUpTo, useQueue } from "./waiting.js";
 import { count, listed, moment, ordinal, seatsOf, span } from "./words.js";
 
@@ -39,9 +40,10 @@ export function Person({ field, name, known, atLeast }) {
   return html`<div class="person">
     ${waits.slice(0, TOLD).map(
       (one) => html`<p key=${one.id + one.feature}>
-        ${who} is ${ordinal(one.place)} in the queue for <${Link} feature=${one.feature} />, and has waited${" "}
-        <span aria-live="off">${span(age(one.since))}</span>. <${When} feature=${one.feature} place=${one.place} />${" "}
-        <${Help} feature=${one.feature} user=${one.client.user} full />
+        ${who} is ${ordinal(one.place)} in the queue for <${Link} feature=${one.feature} /> (${waitReason(one)})${forSeat(one)},
+        ${" "}and has waited <span aria-live="off">${span(age(one.since))}</span>.${" "}
+        ${competes(one) && html`<${When} feature=${one.feature} place=${one.place} />`}${" "}
+        <${Help} feature=${one.feature} user=${one.client.user} full=${competes(one)} />
       </p>`,
     )}
     ${denied.slice(0, TOLD).map(
@@ -102,7 +104,7 @@ function Check({ feature, client: { user, host, app }, seats, before }) {
     path,
     (event) => event.feature === feature || event.kind === "administration",
   );
-  const { granted, reason, detail, summary, place, reuses, say = "" } = asked.found ?? {};
+  const { granted, reason, detail, summary, place, ahead, reuses, say = "" } = asked.found ?? {};
   if (!asked.found || asked.fault) {
     return html`<${Unread} asked=${{ fault: asked.fault }} what="the state now" /> <${Help} feature=${feature} />`;
   }
@@ -113,7 +115,7 @@ function Check({ feature, client: { user, host, app }, seats, before }) {
   const full = reason === "no_seats";
   return html`<p class="now">
     ${why === before ? "That is still so." : `${before ? `Now: ${why}` : `No. ${reasonSentence(denial)}`}.`}
-    ${full && place > 0 && ` A program that waits would be ${ordinal(place)} in the queue.`}
+    ${full && place > 0 && ` A program that waits would be ${ordinal(place)} in the queue${forSeat({ place, ahead })}.`}
     ${full && place > 0 && html` <${When} feature=${feature} place=${place - 1} more=${seats} />`}${" "}
     ${!NAMES_CONTACT.test(say) && html`<${Help} feature=${feature} user=${user} full=${full} />`}
   </p>`;

@@ -4,6 +4,7 @@ import { ask, Refused } from "./api.js";
 import { Unread, useAsked } from "./asked.js";
 import { Change, open } from "./dialog.js";
 import { html, useState } from "./library.js";
+import { competes } from "./wait-reasons.js";
 import { count, listed, seatsOf } from "./words.js";
 
 /** End a checkout; returns false if it was over before. */
@@ -32,8 +33,8 @@ export function askToRevoke({ id, client, feature, count: seats }) {
   const act = async () => {
     const queue = await ask(`v1/queue?${new URLSearchParams({ feature })}`);
     if (!(await revoke(id))) return { said: `${who} has given it back already.` };
-    const next = queue.waiting[0]?.client.user;
-    return { said: `Took ${what} back from ${who}.${next ? ` First in the queue: ${next}.` : ""}` };
+    const next = queue.waiting.find(competes)?.client.user;
+    return { said: `Took ${what} back from ${who}.${next ? ` Next for a seat: ${next}.` : ""}` };
   };
   open(
     () => html`<${Change} title=${`Take ${what} back from ${who}?`} does="Take back" harm act=${act}>

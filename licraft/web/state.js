@@ -4,6 +4,7 @@
 import { ask, findRole, heardWithin, mayLook } from "./api.js";
 import { now, pause } from "./clock.js";
 import { batch, computed, effect, signal } from "./library.js";
+import { competes, heldBack } from "./wait-reasons.js";
 import { seatsOf } from "./words.js";
 
 const EACH_MS = 1000;
@@ -53,20 +54,25 @@ export function feature(name) {
 
 export const features = computed(() => names.value.map((name) => feature(name).value));
 
-/** The seats that servers try to get. A program that asks anew is in them twice for a moment. */
+/** Whether all servers count their waiting requests: those of earlier releases do not. */
+const isCounted = (seats) => Number.isInteger(seats.pool_waiting);
+
+/** Without counts, the seats that servers try to get. A program that asks anew is in them twice for a moment. */
 const lacking = (seats) =>
-  Math.max(
-    seats.waiting,
-    seats.borrowing.open.reduce((sum, borrow) => sum + borrow.need, 0),
-  );
+  isCounted(seats)
+    ? 0
+    : Math.max(
+        seats.waiting - heldBack(seats),
+        seats.borrowing.open.reduce((sum, borrow) => sum + borrow.need, 0),
+      );
 
 /** The seats of each feature's queue, which has each program once; empty unless it is known whole. */
 const queued = signal([]);
 const inQueue = computed(() => new Map(queued.value));
 
-/** The seats that requests wait for, in the whole pool. */
+/** The seats that requests compete for, in the whole pool. */
 export const wanted = (seats) =>
-  lacking(seats) && (inQueue.value.get(seats.feature) ?? lacking(seats));
+  isCounted(seats) ? seats.wanted : lacking(seats) && (inQueue.value.get(seats.feature) ?? lacking(seats));
 
 async function readQueue() {
   let told = { waiting: [], silent: [] };
@@ -74,7 +80,7 @@ async function readQueue() {
     if (features.peek().some(lacking) && !tooMany()) told = await ask("v1/queue");
   } finally {
     const whole = told.waiting.length === told.total && !told.silent.length;
-    const all = Map.groupBy(whole ? told.waiting : [], (one) => one.feature);
+    const all = Map.groupBy(whole ? told.waiting.filter(competes) : [], (one) => one.feature);
     replace(queued, [...all].map(([name, some]) => [name, seatsOf(some)]));
   }
 }

@@ -7,6 +7,7 @@ import { askToServeFirst } from "./changes.js";
 import { age } from "./clock.js";
 import { useGuess } from "./guess.js";
 import { html } from "./library.js";
+import { competes, waitReason } from "./wait-reasons.js";
 import { Who } from "./who.js";
 import { count, listed, seatsOf, span } from "./words.js";
 
@@ -22,8 +23,9 @@ export const useQueue = (feature) =>
     { each: EACH_MS },
   );
 
-/** The seats that the requests of a queue want up to a place. */
-export const seatsUpTo = ({ waiting }, place) => seatsOf(waiting.filter((one) => one.place <= place));
+/** The seats that the requests of a queue compete for, up to a place. */
+export const seatsUpTo = ({ waiting }, place) =>
+  seatsOf(waiting.filter((one) => one.place <= place && competes(one)));
 
 export function Waiting({ name }) {
   const asked = useQueue(name);
@@ -37,18 +39,19 @@ function Queue({ name, queue }) {
   const guess = useGuess(name, queue);
   const left = (one) => {
     const { brief } = guess(seatsUpTo(queue, one.place));
-    return brief && html`<p>${brief}</p>`;
+    return competes(one) && brief && html`<p>${brief}</p>`;
   };
-  const { brief, note } = guess(seatsUpTo(queue, 1));
+  const next = queue.waiting.find(competes);
+  const { brief, note } = guess(next?.count ?? 0);
   return html`<${Waiters} all=${queue.waiting} total=${queue.total} left=${left} />
-    <p class="soft small">${note}${!brief && seesNames() && " “Ask” sends a holder a note."}</p>`;
+    ${next && html`<p class="soft small">${note}${!brief && seesNames() && " “Ask” sends a holder a note."}</p>`}`;
 }
 
 /** `left` adds the rest of a request's wait to its card. */
 export function Waiters({ all, total, left, withFeature = false }) {
   const card = (one) => html`<div>
       ${one.place}. <${Who} client=${one.client} /> for ${count(one.count, "seat")}${withFeature && ` of ${one.feature}`},${" "}
-      ${span(age(one.since))}${left?.(one)}
+      ${span(age(one.since))} (${waitReason(one)})${left?.(one)}
     </div>
     ${
       mayChange() &&

@@ -122,8 +122,8 @@ def test_a_server_rereads_its_files_and_its_log_shows_that(look, pool):
             assert pool.ask("alpha", method, f"/v1/servers/beta/{part}", token=token).status == 403
 
 
-def test_the_page_counts_waiting_seats_as_the_queue_has_them(look, pool):
-    cad = pool.feature("alpha") | {"waiting": 4}
+def test_during_an_upgrade_the_page_counts_waiting_seats_as_the_queue_has_them(look, pool):
+    cad = pool.feature("alpha") | {"waiting": 4, "pool_waiting": None}
     one = {"feature": "cad", "count": 1, "since": f"{datetime.now(UTC):%FT%TZ}", "client": {}}
     queue = {"waiting": [one | {"place": 1}, one | {"place": 2}], "total": 2, "silent": []}
 

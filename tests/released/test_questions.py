@@ -57,7 +57,7 @@ def test_a_released_server_is_answered() -> None:
             assert renewal.pop("serial") > 0
             assert renewal.pop("wall_s") == int(pool.clocks["alpha"].wall())
             # Added in version 4; earlier releases ignore unknown keys.
-            del renewal["real_s"], renewal["slow_disk"]
+            del renewal["real_s"], renewal["slow_disk"], renewal["waiting"]
             assert renewal == {"server": "alpha", "incarnation": 1, "in_use": {"cad": 2}}
 
             assert await ask(["strike", ["a-1", "a-2"]]) == [["a-1"]]
@@ -152,7 +152,10 @@ def test_the_second_release_is_asked_as_it_was() -> None:
             events = [e for body in asked if body[:7] == b"events:" for e in unpack(body[7:])]
             granted = [json.loads(event) for event in events if b'"granted"' in event]
             assert [(event["checkout"], event["count"]) for event in granted] == [("a-1", 2)]
+            beta = pool.server("alpha").state.servers["beta"]
+            today, beta.knows = beta.knows, 2
             await pool.server("alpha").queue("", "")
+            beta.knows = today
             assert b"queue?" in asked
             await pool.server("alpha").check("cad", 7, "", "ann", "ws1")
             assert pack(["unused", "cad"]) in asked

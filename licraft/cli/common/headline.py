@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from licraft.cli.common.output import listed, seats
 from licraft.monitoring.alerts import alert, is_alert, unique
 from licraft.monitoring.legacy_alerts import concerns_of
+from licraft.monitoring.queue import HELD_BACK, WaitReason
 from licraft.pool_bodies import Concern
 from licraft.wire import FeatureView, PoolView, ServerView
 
@@ -22,8 +23,27 @@ _STATE_CODES = {
 
 
 def wanted(feature: FeatureView) -> int:
-    """The seats that requests wait for, in the whole pool as far as one server knows."""
-    return max(feature.waiting, sum(borrow.need for borrow in feature.borrowing.open))
+    """The seats that requests compete for, in the whole pool as far as one server knows."""
+    if feature.pool_waiting is not None:
+        return feature.wanted
+    own = feature.wanted if feature.waiting_for else feature.waiting
+    return max(own, sum(borrow.need for borrow in feature.borrowing.open))
+
+
+def waiting(feature: FeatureView) -> int:
+    """The requests that wait in the whole pool, for whatever reason.
+
+    With a server of an earlier release it is a lower bound: the answering server's own requests,
+    or one for each server that is borrowing for requests.
+    """
+    if feature.pool_waiting is not None:
+        return feature.pool_waiting
+    return max(feature.waiting, sum(borrow.need > 0 for borrow in feature.borrowing.open))
+
+
+def held_back(feature: FeatureView) -> int:
+    """The requests that wait for a limit, for opening hours or for their booking."""
+    return sum(feature.waiting_for.get(reason, 0) for reason in HELD_BACK)
 
 
 def used(feature: FeatureView) -> int:
@@ -100,7 +120,9 @@ def headline(pool: PoolView, features: Sequence[FeatureView]) -> str:
         return "No license is installed: no program gets a seat"
     if waited:
         more = sum(map(wanted, waited))
-        full = f"{listed([f.feature for f in waited], 3)} {'are' if len(waited) > 1 else 'is'} full"
+        names = listed([f.feature for f in waited], 3)
+        state = "full" if all(map(_is_full, waited)) else "short of seats"
+        full = f"{names} {'are' if len(waited) > 1 else 'is'} {state}"
         return f"{full}, {seats(more)} {'are' if more > 1 else 'is'} waited for: {figures}"
     if down:
         return (
@@ -111,4 +133,12 @@ def headline(pool: PoolView, features: Sequence[FeatureView]) -> str:
         return f"It works, with {things} to look at: {figures}"
     if unhealthy := [server.name for server in servers if not server.healthy]:
         return f"{listed(unhealthy)} {'are' if len(unhealthy) > 1 else 'is'} not healthy: {figures}"
+    if count := sum(map(held_back, features)):
+        requests = "1 request is" if count == 1 else f"{count} requests are"
+        return f"All well: {figures}, {requests} waiting, but not for free seats"
     return f"All well: {figures}, nobody waits"
+
+
+def _is_full(feature: FeatureView) -> bool:
+    """Whether a feature with waiting requests has no idle seats for other groups or versions."""
+    return not {WaitReason.RESERVATION, WaitReason.VERSION} & feature.waiting_for.keys()

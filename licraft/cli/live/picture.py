@@ -9,22 +9,23 @@ from typing import TypeVar
 from rich.cells import set_cell_size
 from rich.text import Text
 
-from licraft.cli.common.headline import alerts, headline, kept, used, wanted
+from licraft.cli.common.headline import alerts, headline, held_back, kept, used, waiting, wanted
 from licraft.cli.common.output import (
     Columns,
     fitting,
     laid_out,
     lines_of,
-    listed,
     printable,
     seats,
     since,
 )
+from licraft.cli.common.place import place_text, reason_text
 from licraft.cli.live.seen import ORDERS, Seen, unused
 from licraft.cli.live.view import View
 from licraft.monitoring.events import EventKind, PoolEvent
+from licraft.monitoring.queue import QueuedView, QueuePlace
 from licraft.values import shown_duration
-from licraft.wire import AuthorizationView, FeatureView
+from licraft.wire import AuthorizationView, ClientInfo, FeatureView
 
 T = TypeVar("T")
 
@@ -42,6 +43,7 @@ q                      quit
 
 Anybody could have the FREE seats. Those that are KEPT are idle,
 and reserved or booked. DENIED counts the last hour.
+QUEUE: all waiting requests. WAITED FOR: the seats they compete for.
 SILENT: how long ago a program was heard. One that works is
 heard about three times a minute."""
 
@@ -57,13 +59,11 @@ def features_shown(seen: Seen, view: View) -> list[FeatureView]:
 
 def holders_shown(seen: Seen, view: View) -> list[AuthorizationView]:
     """The holders of the open feature that fit the search, the longest first."""
-    sought = view.search.lower()
-    return [
-        holder
-        for holder in seen.holders
-        if holder.feature == view.feature
-        if sought in f"{holder.client.user} {holder.client.host} {holder.client.app}".lower()
-    ]
+    return [h for h in seen.holders if h.feature == view.feature and _fits(h.client, view)]
+
+
+def _fits(client: ClientInfo, view: View) -> bool:
+    return view.search.lower() in f"{client.user} {client.host} {client.app}".lower()
 
 
 def names_shown(seen: Seen, view: View) -> list[str]:
@@ -80,7 +80,11 @@ def picture(seen: Seen, view: View, columns: int, lines: int) -> list[Text]:
     top = _top(seen, view)[: 3 if lines >= 8 else 1]
     events = _events(seen, view, max(0, (lines - len(top) - 2) // 3) if lines >= 14 else 0)
     room = lines - len(top) - len(events) - 1
-    table = _holders(seen, view, columns, room) if view.feature else _all(seen, view, columns, room)
+    if view.feature:
+        queue = _queue(seen, view, columns, room // 2)
+        table = [*_holders(seen, view, columns, room - len(queue)), *queue]
+    else:
+        table = _all(seen, view, columns, room)
     blank = [Text()] * (room - len(table))
     keys = Text(_KEYS_OF_ONE if view.feature else _KEYS, style="dim")
     if view.typing:
@@ -106,13 +110,12 @@ def _top(seen: Seen, view: View) -> list[Text]:
 
 
 def _about(name: str, seen: Seen) -> str:
-    """One feature in figures, with the names of waiting users."""
+    """One feature in figures."""
     found = next((feature for feature in seen.features if feature.feature == name), None)
     if found is None:
         return f"{name}: no longer in the license"
     waits = f", {wanted(found)} waited for" if wanted(found) else ""
-    if waiters := seen.waiters(found):
-        waits += f" by {listed(waiters, 3)}"
+    waits += f", {waiting(found)} in the queue" if waiting(found) else ""
     status = "" if found.status == "valid" else f", {found.status}"
     idle = f", {kept(found)} kept" if kept(found) else ""
     return f"{name}: {used(found)} of {seats(found.deployed)} in use{idle}{waits}{status}"
@@ -128,12 +131,15 @@ def _all(seen: Seen, view: View, columns: int, room: int) -> list[Text]:
         "SEATS": lambda feature: feature.deployed,
         "FREE": unused,
         "WAITED FOR": lambda feature: wanted(feature) or None,
+        "QUEUE": lambda feature: waiting(feature) or None,
         "DENIED": lambda feature: denied[feature.feature] or None,
         "STATUS": lambda feature: "" if feature.status == "valid" else feature.status,
     }
     if not any(map(kept, seen.features)):
         del table["KEPT"]
-    spare = ("STATUS", "", "DENIED", "SEATS", "WAITED FOR", "KEPT", "IN USE")
+    if not any(held_back(f) or waiting(f) != wanted(f) for f in seen.features):
+        del table["QUEUE"]
+    spare = ("STATUS", "", "DENIED", "SEATS", "WAITED FOR", "QUEUE", "KEPT", "IN USE")
     found = features_shown(seen, view)
     chosen = view.line([feature.feature for feature in found])
     return _table(table, found, lambda f: f.feature == chosen, _urgency, spare, columns, room)
@@ -160,6 +166,23 @@ def _holders(seen: Seen, view: View, columns: int, room: int) -> list[Text]:
         ]
     chosen = view.line([holder.id for holder in found])
     return _table(table, found, lambda h: h.id == chosen, lambda _: "", spare, columns, room)
+
+
+def _queue(seen: Seen, view: View, columns: int, room: int) -> list[Text]:
+    """The first waiting requests of the open feature that fit the search, after an empty line."""
+    table: Columns[QueuedView] = {
+        "QUEUE": lambda request: request.place,
+        "USER": lambda request: request.client.user,
+        "HOST": lambda request: request.client.host,
+        "SEATS": lambda request: request.count,
+        "WAITS FOR": lambda request: since(request.since),
+        "REASON": lambda request: reason_text(request.reason),
+    }
+    found = [request for request in seen.queue if _fits(request.client, view)]
+    if seen.holders_of != view.feature or not found or room < 3:
+        return []
+    spare = ("HOST", "SEATS", "WAITS FOR")
+    return [Text(), *_table(table, found, lambda _: False, lambda _: "", spare, columns, room - 1)]
 
 
 def _bar(feature: FeatureView) -> str:
@@ -243,7 +266,8 @@ def in_words(event: PoolEvent) -> str:
         case EventKind.REVOKED:
             return f"{who} had to give {what} back{for_s}"
         case EventKind.WAITING:
-            return f"{who} waits for {what}"
+            place = QueuePlace(event.place, event.reason)
+            return f"{who} waits for {what}{f': {place_text(place)}' if place else ''}"
         case EventKind.DENIED:
             return f"{who} was denied {what}{for_s}: {event.help or event.text}"
         case _:

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 
 from licraft.cli.common.headline import kept, used, wanted
 from licraft.monitoring.events import LINGERING, EventKind, PoolEvent
+from licraft.monitoring.queue import QueuedView
 from licraft.wire import AuthorizationView, FeatureView, PoolView
 
 KEPT = 500
@@ -27,8 +28,8 @@ class Seen:
     events: deque[PoolEvent] = field(default_factory=lambda: deque(maxlen=KEPT))
     """The latest events, the newest last."""
     denials: deque[PoolEvent] = field(default_factory=lambda: deque(maxlen=1000))
-    waiting: dict[tuple[object, ...], PoolEvent] = field(default_factory=dict)
-    """The events of requests that still seem to wait, by client, feature and count."""
+    queue: list[QueuedView] = field(default_factory=list)
+    """The first requests that wait for the feature `holders_of`."""
     silent: str = ""
     """Since when no server answers, and why; empty while one does."""
 
@@ -39,25 +40,6 @@ class Seen:
             self.events.append(event)
         if event.kind is EventKind.DENIED:
             self.denials.append(event)
-        who = event.client, event.feature, event.count
-        if event.kind is EventKind.WAITING:
-            self.waiting[who] = event
-            if len(self.waiting) > KEPT:
-                del self.waiting[next(iter(self.waiting))]
-        elif event.kind in (EventKind.GRANTED, EventKind.DENIED):
-            self.waiting.pop(who, None)
-
-    def waiters(self, seats: FeatureView) -> list[str]:
-        """The names of the users who wait for a feature, the newest first.
-
-        A program that gave up tells nobody: no more are named than seats are waited for.
-        """
-        names, left = [], wanted(seats)
-        for event in reversed(self.waiting.values()):
-            if event.feature == seats.feature and event.count <= left and event.client:
-                left -= event.count
-                names.append(event.client.user or event.client.host or "somebody")
-        return names
 
     def denied(self) -> Counter[str]:
         """The denials of the last hour by feature."""

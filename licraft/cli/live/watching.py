@@ -11,6 +11,7 @@ from licraft.cli.live.seen import Seen
 from licraft.cli.live.view import View
 from licraft.client import AsyncClient
 from licraft.errors import ClientError, PoolUnavailable
+from licraft.monitoring.queue import QueuedView
 
 _EACH_S = 1.0
 _REST = 10
@@ -32,7 +33,7 @@ async def keep_looking(
     opened: asyncio.Event,
     changed: Callable[[], None],
 ) -> None:
-    """Ask for the pool and the holders of the open feature, for ever.
+    """Ask for the pool and the holders and the queue of the open feature, for ever.
 
     `opened` ends a pause, and `changed` is called when something may look different.
     """
@@ -42,7 +43,8 @@ async def keep_looking(
         try:
             if feature := view.feature:
                 found = await client.authorizations(feature, limit=MAX_HOLDERS)
-                seen.holders, seen.holders_of = found.authorizations, feature
+                queue = await _queue(client, feature)
+                seen.holders, seen.queue, seen.holders_of = found.authorizations, queue, feature
                 changed()
             seen.pool, seen.features = await client.pool(), await client.features()
             seen.silent = ""
@@ -54,6 +56,15 @@ async def keep_looking(
         with suppress(TimeoutError):
             async with asyncio.timeout(rest_s):
                 await opened.wait()
+
+
+async def _queue(client: AsyncClient, feature: str) -> list[QueuedView]:
+    try:
+        return (await client.queue(feature)).waiting
+    except PoolUnavailable:
+        raise
+    except ClientError:
+        return []  # Version 0.1 does not list them.
 
 
 async def follow(client: AsyncClient, seen: Seen, changed: Callable[[], None]) -> None:

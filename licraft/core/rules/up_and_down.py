@@ -45,7 +45,7 @@ def come_up(state: PoolState, command: ServerUp, events: list[Event]) -> Outcome
     server.slow_disk = False
     server.lease_serial = server.requests = server.down_index = 0
     server.results = ()
-    server.in_use, server.quota_turns, server.offers = {}, {}, {}
+    server.in_use, server.waiting, server.quota_turns, server.offers = {}, {}, {}, {}
     server.reclaimed = False
     for other in state.servers.values():  # Their last reports may be from before an outage.
         other.real_s = command.real_s if other is server else 0
@@ -68,6 +68,7 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> O
         return NO_EFFECT
     server.lease_serial = command.serial
     server.in_use = dict(command.in_use)
+    server.waiting = dict(command.waiting)
     server.wall_s = command.wall_s
     server.real_s = command.real_s
     server.slow_disk = command.slow_disk
@@ -90,7 +91,7 @@ def go_down(state: PoolState, command: ServerDown, events: list[Event]) -> Outco
         return NO_EFFECT
     server.status = ServerStatus.DOWN
     server.down_index = state.index
-    server.quota_turns, server.offers = {}, {}
+    server.waiting, server.quota_turns, server.offers = {}, {}, {}
     membership.stop_preferring(state, server)
     state.membership += 1
     events.append(command)

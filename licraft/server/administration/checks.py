@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from bisect import bisect_left
 from difflib import get_close_matches
 from itertools import islice
 
@@ -138,8 +139,9 @@ class Checks:
                 in_service=seats.deployed,
             )
         denied = refusal or self._answers.denied(Code.NO_SEATS, seats, count, in_use, waiting)
-        left = seats.deployed - in_use
-        if refusal is None and left >= count and (kept := self._kept(seats, left, waiting)):
+        held_back = await self._queue.held_back(feature)
+        left, competing = seats.deployed - in_use, max(0, waiting - len(held_back))
+        if refusal is None and left >= count and (kept := self._kept(seats, left, competing)):
             denied = feature_problem(
                 409, Code.NO_SEATS, feature, kept, in_use=denied.in_use, deployed=denied.deployed
             )
@@ -149,6 +151,7 @@ class Checks:
             check.in_use, check.in_service = in_use, seats.deployed
         own_turn, _, _ = self._standings.order(waiter, request)
         check.place = await self._queue.place(feature, own_turn)
+        check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
         check.usual = self._queue.usual_s(feature)
         holders = await self._views.authorizations(feature, None, None, limit=MAX_HOLDERS)
         if isinstance(holders, AuthorizationList):

@@ -20,6 +20,7 @@ from licraft.server.administration.kept_seats import KeptSeats
 from licraft.server.events.denials import Denials
 from licraft.server.log.replicated_state import ReplicatedState
 from licraft.server.seats.grants import Grants
+from licraft.server.seats.wait_counts import pool_counts, wanted_seats
 
 STEP_S = 60
 STEPS = 120
@@ -39,12 +40,14 @@ class UseHistory:
 
     def __init__(
         self,
+        server: str,
         replicated: ReplicatedState,
         grants: Grants,
         denials: Denials,
         clock: Clock,
         kept: KeptSeats,
     ) -> None:
+        self._server = server
         self._replicated = replicated
         self._grants = grants
         self._denials = denials
@@ -128,10 +131,13 @@ class UseHistory:
             self._long, self.advice = long, advice.lines()
 
     def _waiting(self, seats: FeatureSeats) -> int:
-        """The seats that requests wait for: here, and by the borrows of all servers."""
-        queue = self._grants.queues.get(seats.feature)
-        borrows = sum(borrow.need for borrow in seats.pending.values())
-        return max(borrows, queue.wanted if queue else 0)
+        """The seats that requests compete for in the whole pool.
+
+        Servers of earlier releases report none, but their borrows show what they are short of.
+        """
+        state = self._replicated.state
+        counts = pool_counts(state, self._server, seats.feature, self._grants.waiting)
+        return max(wanted_seats(counts), sum(borrow.need for borrow in seats.pending.values()))
 
 
 def _longer(numbers: array[int] | None, more: array[int] | list[int], most: int) -> array[int]:

@@ -16,15 +16,15 @@ from licraft.core.outcomes import Code
 from licraft.errors import PeerUnreachable
 from licraft.monitoring.client_names import name_of, shown
 from licraft.monitoring.events import EventKind
-from licraft.monitoring.queue import QueuedView, QueueList, WaitReason
+from licraft.monitoring.queue import HELD_BACK, QueuedView, QueueList, WaitReason
 from licraft.server.administration.changes import Changes
 from licraft.server.events.stream import Events
 from licraft.server.events.turnover import Turnover
 from licraft.server.log.here import Here
-from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.places import parts
 from licraft.server.seats.token_fields import ClientFields
+from licraft.server.seats.wait_counts import listed
 from licraft.server.seats.waiters import Waiter
 from licraft.wire import Problem
 
@@ -73,22 +73,25 @@ class PoolQueue:
         self._announcing: set[asyncio.Task[None]] = set()
         self._turnover = Turnover(events)
 
-    async def show(self, feature: str = "", id: str = "") -> QueueList:
+    async def show(self, feature: str = "", id: str = "", limit: int = MOST) -> QueueList:
         """List the waiting requests in their order: all, or only of one feature or client.
 
         `id` is the id that the client has sent, or its name in this list.
         """
         line, silent = await self._line()
-        found, total, place, last = [], 0, 0, ""
+        found, total, place, ahead, last = [], 0, 0, 0, ""
         since_s = now_s = self._here.clock.wall()
         for number, one in enumerate(line, 1):
-            place, last = (place + 1 if one.feature == last else 1), one.feature
-            if feature == one.feature:
+            if one.feature != last:
+                place, ahead, last = 0, 0, one.feature
+            place, competes = place + 1, one.reason not in HELD_BACK
+            if feature == one.feature and competes:
                 since_s = min(since_s, one.began_s)
             if feature in ("", one.feature) and (not id or id in (one.who, name_of(one.who))):
                 total += 1
-                if total <= MOST:
-                    found.append(_view(one, place))
+                if total <= limit:
+                    found.append(_view(one, place, ahead))
+            ahead += competes
             if not number % _AT_ONCE:
                 await asyncio.sleep(0)  # Checkouts have their turn.
         features = [feature] if feature else self._turnover.waited_for
@@ -101,6 +104,11 @@ class PoolQueue:
         line, _ = await self._line()
         before = bisect_left(line, (feature, turn), key=lambda one: (one.feature, one.turn))
         return before - bisect_left(line, feature, key=lambda one: one.feature) + 1
+
+    async def held_back(self, feature: str) -> list[int]:
+        """The sorted turns of the requests for a feature that do not compete for its seats."""
+        line, _ = await self._line()
+        return [one.turn for one in line if one.feature == feature and one.reason in HELD_BACK]
 
     def usual_s(self, feature: str) -> float | None:
         """For how long people have waited for a feature of late; None if nobody has."""
@@ -162,7 +170,7 @@ class PoolQueue:
                 request.wait_reason.value,
             )
             for queue in self._grants.waiting.busy_queues()
-            for request in _waiting(queue)
+            for request in listed(queue)
         ]
 
     async def _line(self) -> tuple[list[Queued], list[str]]:
@@ -193,19 +201,7 @@ class PoolQueue:
             return None
 
 
-def _waiting(queue: FeatureQueue) -> list[Waiter]:
-    """The requests of a queue, without the kept place of a program that has asked again.
-
-    A request without an `id` cannot take up its place again, and gets a second one.
-    """
-    kept = {waiter for waiter in queue.overdue if waiter.decision.done()}
-    if not kept:
-        return list(queue.waiters)
-    asking = {(r.client[1:], r.count) for r in queue.waiters if not r.decision.done()}
-    return [r for r in queue.waiters if r not in kept or (r.client[1:], r.count) not in asking]
-
-
-def _view(one: Queued, place: int) -> QueuedView:
+def _view(one: Queued, place: int, ahead: int) -> QueuedView:
     priority, _ = parts(one.turn)
     return QueuedView(
         place,
@@ -217,4 +213,5 @@ def _view(one: Queued, place: int) -> QueuedView:
         iso(one.began_s),
         priority,
         one.reason,
+        ahead,
     )

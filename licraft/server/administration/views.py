@@ -31,6 +31,7 @@ from licraft.server.log.server_lease import ServerLease
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.questions import LIST_LIMIT, ReportedCheckout, Search
 from licraft.server.seats.reports import Reports
+from licraft.server.seats.wait_counts import all_report, pool_counts, wanted_seats
 from licraft.wire import (
     AllocationView,
     AuditLine,
@@ -199,6 +200,8 @@ class Views:
             name: _allocation(seats, server, in_use.get(name, {}).get(seats.feature, 0))
             for name, server in state.servers.items()
         }
+        counts = pool_counts(state, self._here.name, seats.feature, self._grants.waiting)
+        by_reason = {reason: requests for reason, (requests, _) in sorted(counts.items())}
         limits, last_day = seats.limits_at(""), self._keeper.expiry.last_day(seats)
         used = sum(view.in_use for view in servers.values())
         return FeatureView(
@@ -238,6 +241,9 @@ class Views:
             reserved=sum(self._kept.reserved(seats, used).values()),
             overdraft=seats.overdraft,
             overdrawn=seats.overdrawn(used),
+            pool_waiting=sum(by_reason.values()) if all_report(state) else None,
+            waiting_for=by_reason,
+            wanted=wanted_seats(counts),
             versions=self._versions(seats, used),
         )
 

@@ -1,22 +1,27 @@
 """Remembers how long people have waited for each feature of late, and how long they held its seats.
 
 The stream begins with the last events of the usage log, so a restart forgets nothing of that.
+A wait that began for a limit, opening hours or a booking says nothing about seats, and is left out.
 """
 
 from __future__ import annotations
 
-from collections import defaultdict, deque
+from collections import OrderedDict, defaultdict, deque
 from datetime import datetime
 from statistics import median
 from typing import NamedTuple
 
 from licraft.monitoring.events import LINGERING, EventKind
+from licraft.monitoring.queue import HELD_BACK
 from licraft.server.events.stream import Events, Told
+from licraft.wire import ClientInfo
 
 _WAITS, _HOLDS = 20, 50
 """How many waits and checkouts of a feature are remembered."""
 _WAITED_S = 1.0
 """Seats that had to be borrowed first come sooner: nobody calls that waiting."""
+_CLIENTS = 20_000
+"""How many clients that were held back are remembered."""
 _ENDS = (EventKind.RETURNED, EventKind.EXPIRED)
 _DAY_S = 86_400.0
 _LEAST = 3
@@ -37,6 +42,8 @@ class Turnover:
     def __init__(self, events: Events) -> None:
         self._waits: dict[str, deque[_Wait]] = defaultdict(lambda: deque(maxlen=_WAITS))
         self._held: dict[str, deque[float]] = defaultdict(lambda: deque(maxlen=_HOLDS))
+        self._held_back: OrderedDict[ClientInfo | None, None] = OrderedDict()
+        """The clients that were held back when their latest wait began."""
         for told in events.after(0):
             self._listen(told)
         events.listeners.append(self._listen)
@@ -75,7 +82,15 @@ class Turnover:
 
     def _listen(self, told: Told) -> None:
         event = told.event
-        if event.kind is EventKind.GRANTED and event.seconds >= _WAITED_S:
+        if event.kind is EventKind.WAITING:
+            self._held_back.pop(event.client, None)
+            if event.reason in HELD_BACK:
+                self._held_back[event.client] = None
+            if len(self._held_back) > _CLIENTS:
+                self._held_back.popitem(last=False)
+        elif event.kind is EventKind.GRANTED and event.seconds >= _WAITED_S:
+            if event.client in self._held_back:
+                return
             end_s = datetime.fromisoformat(event.time).timestamp()
             self._waits[event.feature].append(_Wait(end_s, event.seconds, max(1, event.count)))
         elif event.kind in _ENDS and not event.checkout.startswith(LINGERING):

@@ -13,6 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from licraft.core.commands import RenewLease
+from licraft.core.waiting import WaitCounts
 from licraft.errors import PeerUnreachable
 from licraft.replication.engine import EngineStatus
 from licraft.server.log.here import Here
@@ -36,12 +37,17 @@ class Renewals:
     """Renews the lease of one server and, while it leads, those of the others."""
 
     def __init__(
-        self, here: Here, lease: ServerLease, in_use: Callable[[], dict[str, int]]
+        self,
+        here: Here,
+        lease: ServerLease,
+        in_use: Callable[[], dict[str, int]],
+        waiting: Callable[[], dict[str, WaitCounts]],
     ) -> None:
-        """`in_use` counts the seats in use by feature, which a renewal reports."""
+        """A renewal reports the seats `in_use` and the `waiting` requests, both by feature."""
         self._here = here
         self._lease = lease
         self._in_use = in_use
+        self._waiting = waiting
         self._renewing: asyncio.Task[None] | None = None
         self._leads = False
 
@@ -61,21 +67,22 @@ class Renewals:
         """Answer `QUESTION`: with this server's renewal, or nothing if its lease is to run out."""
         if not self._lease.renews():
             return b""
-        return _encode(self._lease.renewal(self._in_use()))
+        return _encode(self._renewal())
 
     def close(self) -> None:
         """Stop renewing."""
         if self._renewing is not None:
             self._renewing.cancel()
 
+    def _renewal(self) -> RenewLease:
+        return self._lease.renewal(self._in_use(), self._waiting())
+
     async def _renew(self, status: EngineStatus) -> None:
         third_s = self._lease.state.lease_s / 3
         until_s = self._lease.lease_until_s
         try:
             others = await self._gather(status) if status.leads else ()
-            await self._here.proposer.attempt(
-                self._lease.renewal(self._in_use()), *others, timeout_s=third_s
-            )
+            await self._here.proposer.attempt(self._renewal(), *others, timeout_s=third_s)
             if self._lease.lease_until_s == until_s:
                 await asyncio.sleep(_RETRY_S)
         finally:

@@ -15,6 +15,7 @@ from licraft.core.commands import FormPool, Member, RenewLease, ServerUp
 from licraft.core.events import ServerCameUp
 from licraft.core.leases import lease_end, recovery_end
 from licraft.core.state import PoolState, ServerStatus
+from licraft.core.waiting import WaitCounts
 from licraft.errors import DataError, InvariantBroken
 from licraft.replication.engine import EngineStatus
 from licraft.server.config import ServerConfig
@@ -172,12 +173,14 @@ class ServerLease:
         """Whether the lease is to be renewed."""
         return self.up and not self._stopped and not self.leaving and self.health.may_renew()
 
-    def renewal(self, in_use: dict[str, int]) -> RenewLease:
-        """Make the next renewal of the lease, with the seats in use by feature."""
+    def renewal(self, in_use: dict[str, int], waiting: dict[str, WaitCounts]) -> RenewLease:
+        """Make the next renewal of the lease, with the seats in use and the waiting requests."""
         now = self._now()
         serial, time_s = self._lease.propose(now), self._time.report_s(now)
         name, real_s, slow_disk = self._config.server, self._time.wall_s, self.health.slow_disk
-        return RenewLease(name, self.incarnation, serial, in_use, time_s, real_s, slow_disk)
+        return RenewLease(
+            name, self.incarnation, serial, in_use, time_s, real_s, slow_disk, waiting
+        )
 
     def renewed(self, serial: int) -> None:
         """Extend the lease by a renewal that was committed."""

@@ -17,6 +17,7 @@ from collections.abc import Callable, Hashable, Iterable
 from licraft.clock import Clock
 from licraft.core.commands import Reason
 from licraft.core.outcomes import Code
+from licraft.monitoring.queue import HELD_BACK
 from licraft.server.log.replicated_state import ReplicatedState
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.owners import may_have_place
@@ -270,6 +271,8 @@ class WaitQueue:
             self._unlist(waiter)
             if old.feature != standing.feature and not (old.blocker or standing.blocker):
                 self._pin(self.queue(old.feature), waiter)
+        if old.reason in HELD_BACK:
+            waiter.held_until_s = self._clock.now()
         waiter.standing, waiter.order = standing, order
         queue = self.busy[standing.feature] = self.queue(standing.feature)
         queue.waiters[waiter] = None

@@ -86,6 +86,8 @@ class Waiter:
     order: Order = (0, 0.0, 0)
     line: list[Waiter] | None = None
     """The requests that wait for the same thing; None while it is being answered."""
+    held_until_s: float = float("-inf")
+    """When it was last held back (see `HELD_BACK`): only since then has it waited for seats."""
 
     @property
     def count(self) -> int:

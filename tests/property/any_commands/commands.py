@@ -240,6 +240,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.server.lease_serial + 1,
         {s.feature: s.some},
         max(BEGIN_S, s.state.clock_s) + s.one_of(1, 5, 3600, DAY_S),
+        waiting={s.feature: {"seats": (1, 2)}},
     ),
     core.ServerDown: lambda s: core.ServerDown(
         s.server.name, s.server.incarnation, s.server.lease_serial

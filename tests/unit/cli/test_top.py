@@ -10,6 +10,7 @@ from licraft.cli.live.seen import ORDERS, Seen
 from licraft.cli.live.terminal import keys
 from licraft.cli.live.view import View
 from licraft.monitoring.events import EventKind, PoolEvent
+from licraft.monitoring.queue import QueuedView
 from licraft.wire import (
     AuthorizationView,
     BorrowingView,
@@ -112,14 +113,27 @@ def test_holders_are_searched_by_user_machine_and_program():
     assert "Nobody holds a seat with that in a name" in text(View(feature="cad", search="zoe"))
 
 
-def test_who_waits_is_named_until_the_seats_come():
+def test_the_open_feature_lists_its_queue_with_places_and_reasons():
     found = seen()
-    found.told(event(EventKind.WAITING, "sim"))
-    found.told(event(EventKind.WAITING, "sim", count=5))  # More than is waited for: it gave up.
-    top = [line.plain for line in picture(found, View(feature="sim"), 80, 24)]
-    assert top[1] == "sim: 10 of 10 seats in use, 2 waited for by ann"
-    found.told(event(EventKind.GRANTED, "sim"))
-    assert found.waiters(found.features[2]) == []
+    found.queue = [
+        QueuedView(place, "", "cad", 1, ClientInfo(user=user), "alpha", "", reason=reason)
+        for place, (user, reason) in enumerate([("zoe", "limit"), (HOSTILE, "")], 1)
+    ]
+    lines = [" ".join(line.plain.split()) for line in picture(found, View(feature="cad"), 120, 24)]
+    at = lines.index("QUEUE USER HOST SEATS WAITS FOR REASON")
+    assert lines[at + 1].startswith("1 zoe")
+    assert lines[at + 1].endswith("limit reached")
+    assert lines[at + 2].endswith("not enough seats")
+    for height in range(1, 30):
+        shown = picture(found, View(feature="cad"), 80, height)
+        assert len(shown) <= height
+        assert all(line.plain.isprintable() for line in shown)
+
+
+def test_a_waiting_event_has_its_place_and_its_reason():
+    assert in_words(event(EventKind.WAITING, place=3, reason="hours")) == (
+        "ann on ws12 waits for 2 seats of cad: number 3 in the queue (outside opening hours)"
+    )
 
 
 def test_seats_that_are_kept_are_neither_in_use_nor_free():

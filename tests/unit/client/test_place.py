@@ -6,6 +6,7 @@ from functools import partial
 from whole_pool import CAD, WholePool
 
 from licraft.testing import run_virtual
+from licraft.wire import PolicyRequest
 
 
 def test_each_checkout_of_a_client_has_a_place_of_its_own():
@@ -26,5 +27,26 @@ def test_each_checkout_of_a_client_has_a_place_of_its_own():
             await other.checkin()
             await seat.checkin()
             await asyncio.gather(*waiting)
+
+    run_virtual(run())
+
+
+def test_a_program_is_told_a_new_reason_at_the_same_place():
+    async def run():
+        async with WholePool() as pool, pool.client() as holder, pool.client() as client:
+            seat = await holder.checkout("cad", CAD)
+            told = []
+
+            def tell(place, _):
+                told.append((place, place.reason, place.ahead))
+
+            waiting = asyncio.create_task(client.checkout("cad", wait=60, on_waiting=tell))
+            await pool.advance(5)
+            policy = f"number: 1\nrules:\n- limit: cad\n  for: everyone\n  together: {CAD}\n"
+            await pool.server("alpha").install_policy(PolicyRequest(policy))
+            await pool.advance(20)
+            assert told == [(1, "seats", 0), (1, "limit", 0)]
+            await seat.checkin()
+            await waiting
 
     run_virtual(run())

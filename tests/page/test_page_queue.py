@@ -1,0 +1,48 @@
+"""The web UI shows each waiting request with its place and its reason, also to guests."""
+
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from support.processes import wait_for
+
+from page.browser import missing
+
+if reason := missing():
+    pytest.skip(reason, allow_module_level=True)
+
+from playwright.sync_api import expect
+
+pytestmark = pytest.mark.gate
+
+POLICY = "number: 1\nrules:\n- limit: cad\n  for: bob\n  each: 4\n"
+
+
+def test_a_request_that_waits_for_its_limit_is_listed_and_holds_up_nobody(look, pool):
+    assert pool.ask("alpha", "PUT", "/v1/policy", {"text": POLICY}).status == 200
+    assert pool.ask("alpha", "PUT", "/v1/pool", {"public": True}).status == 200
+    wait_for(lambda: pool.get("gamma", "/v1/policy")["number"] == 1, 20.0, "gamma has the policy")
+    with ThreadPoolExecutor() as waiting:
+
+        def wait(server, user):
+            client = {"id": user, "user": user, "host": "ws8"}
+            waiting.submit(pool.checkout, server, "cad", wait=120, client=client)
+
+        try:
+            page = look("#/feature/cad")
+            wait("gamma", "bob")
+            expect(page.locator(".waits li")).to_contain_text("(limit reached)")
+            expect(page.locator("main")).to_contain_text("1 request is waiting, but not for free")
+            wait("beta", "nora")
+            cards = [r"1\. .*\(limit reached\)", r"2\. .*\(not enough seats\)"]
+            for viewer in (page, look("#/feature/cad", token="")):
+                expect(viewer.locator(".waits li")).to_contain_text([*map(re.compile, cards)])
+                expect(viewer.locator("article").first).to_contain_text("1 waited for")
+                expect(viewer.locator("article").first).to_contain_text("2 in the queue")
+                events = viewer.locator(".events")
+                expect(events).to_contain_text("cad: 1st in the queue (limit reached)")
+            page.get_by_role("searchbox").first.fill("nora")
+            place = "nora is 2nd in the queue for cad (not enough seats), next for a seat,"
+            expect(page.locator(".person")).to_contain_text(place)
+        finally:
+            pool.kill("beta", "gamma")  # This ends both requests.

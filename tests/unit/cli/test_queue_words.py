@@ -1,0 +1,31 @@
+"""The words for a place in the queue and for the reason of a wait."""
+
+from importlib.resources import files
+
+import pytest
+
+from licraft.cli.common.place import place_text, reason_text
+from licraft.monitoring.queue import QueuePlace, WaitReason
+
+USUAL = "; of late people waited about 5s"
+
+
+@pytest.mark.parametrize(
+    ("place", "text"),
+    [
+        (QueuePlace(1), f"next in the queue{USUAL}"),
+        (QueuePlace(3, "seats", 2), f"number 3 in the queue (not enough seats){USUAL}"),
+        (QueuePlace(9, "", 0), f"number 9 in the queue, and next for a seat{USUAL}"),
+        (QueuePlace(9, "", 1), f"number 9 in the queue, and number 2 for a seat{USUAL}"),
+        (QueuePlace(1, "limit", 0), "number 1 in the queue (limit reached)"),
+        (QueuePlace(2, "newer", 1), f"number 2 in the queue (newer){USUAL}"),
+    ],
+)
+def test_only_a_request_that_competes_for_seats_gets_an_estimate(place, text):
+    assert place_text(place, 5.0) == text
+
+
+@pytest.mark.parametrize("reason", WaitReason)
+def test_the_web_ui_has_the_same_words_for_each_reason(reason):
+    script = (files("licraft") / "web/wait-reasons.js").read_text()
+    assert f'["{reason}", "{reason_text(reason)}"]' in script
