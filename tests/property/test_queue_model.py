@@ -277,7 +277,7 @@ def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):
     run(seed)
 
 
-_own, _arrive, _untried = pool_queue._waiting, WaitQueue.arrive, Standings._untried
+_own, _arrive, _untried = pool_queue.listed, WaitQueue.arrive, Standings._untried
 
 
 def _ready_only(queue):
@@ -308,7 +308,7 @@ def _without_groups(*, of_sharing):
 
 
 MUTANTS = [
-    Mutant("blocked requests are not listed", {(pool_queue, "_waiting"): _ready_only}),
+    Mutant("blocked requests are not listed", {(pool_queue, "listed"): _ready_only}),
     Mutant(
         "a quota goes to whoever commits first",
         {(QuotaClaims, "ahead"): lambda self, quota, order, fits=None: 0},
