@@ -215,14 +215,11 @@ def _read(file: str) -> tuple[str, Policy]:
 
 def _try(client: Client, read: Policy) -> PolicyPreview:
     """Try a policy here: that needs no administrator's token, and works with every release."""
+    from licraft.cli.common.all_checkouts import fetch_checkouts
     from licraft.policies.preview import preview
 
     features = client.features()
-    lists = {"": client.authorizations()}
-    if lists[""].truncated:
-        used = [view.feature for view in features if view.in_use]
-        lists = {feature: client.authorizations(feature) for feature in used}
-    return preview(read, features, lists, datetime.now(UTC))
+    return preview(read, features, fetch_checkouts(client, features), datetime.now(UTC))
 
 
 def _print_effects(found: PolicyPreview) -> None:

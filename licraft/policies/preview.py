@@ -2,40 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 
+from licraft.monitoring.checkout_pages import CheckoutPager
 from licraft.monitoring.policy_preview import Doubt, PolicyPreview, RuleEffect
 from licraft.people import one_machine, one_user
 from licraft.policies.doubts import doubts
 from licraft.policies.effects import Holder, effects
 from licraft.policies.policy import Policy
 from licraft.policies.who import Person
-from licraft.wire import AuthorizationList, FeatureView
+from licraft.wire import FeatureView
 
 
 def preview(
     policy: Policy,
     features: Sequence[FeatureView],
-    lists: Mapping[str, AuthorizationList],
+    listed: CheckoutPager,
     at: datetime,
 ) -> PolicyPreview:
-    """Find a policy's likely mistakes, and the holders whom each rule would refuse.
-
-    `lists` has the checkouts: all under an empty name or, if they are too many, by feature.
-    """
+    """Find a policy's likely mistakes, and the holders whom each rule would refuse."""
     holders = [
         Holder(
             each.feature,
             Person(each.client.user, each.client.host, app=each.client.app),
             each.count,
         )
-        for found in lists.values()
-        for each in found.authorizations
+        for each in listed.checkouts
     ]
-    silent = {name for found in lists.values() for name, t in found.as_of.items() if t is None}
-    missing = [f"those at {name}" for name in sorted(silent)]
-    missing += [f"some of {feature}" for feature, found in lists.items() if found.truncated]
+    missing = [f"those at {name}" for name, time in sorted(listed.as_of.items()) if time is None]
+    missing += dict.fromkeys(f"some of {query.feature}" for query in listed.truncated)
     seats = {view.feature: view.entitled for view in features}
     return PolicyPreview(
         policy.number,

@@ -11,7 +11,8 @@ from test_cli_fake_pool import FEATURE, HOLDER
 from licraft.cli.main import cli
 
 NOT_BOB = "number: 1\nrules:\n- deny: cad\n  for: bob\n"
-BOB = {**HOLDER, "client": {**HOLDER["client"], "user": "bob"}}
+CUT = {"authorizations": [], "truncated": True, "as_of": {"alpha": "2026-12-21T12:00:00Z"}}
+BOB = {**HOLDER, "id": "id-2", "client": {**HOLDER["client"], "user": "bob"}}
 
 
 @pytest.fixture(name="pool")
@@ -23,9 +24,10 @@ def pool_fixture(monkeypatch):
     pool.close()
 
 
-def check(pool: FakePool, tmp_path, *lists: dict, options: tuple[str, ...] = ()):
+def check(pool: FakePool, tmp_path, *lists: dict | Reply, options: tuple[str, ...] = ()):
     """Check a policy in a pool that answers with these lists of checkouts, one after the other."""
-    pool.members[0].script["/v1/authorizations"] = deque(Reply(200, found) for found in lists)
+    replies = (each if isinstance(each, Reply) else Reply(200, each) for each in lists)
+    pool.members[0].script["/v1/authorizations"] = deque(replies)
     (tmp_path / "policy.yaml").write_text(NOT_BOB)
     return CliRunner().invoke(cli, ["policy", "check", str(tmp_path / "policy.yaml"), *options])
 
@@ -35,19 +37,31 @@ def listing(*holders: dict, truncated: bool = False, silent: bool = False) -> di
     return {"authorizations": list(holders), "truncated": truncated, "as_of": as_of}
 
 
-def test_a_list_that_was_cut_is_asked_for_by_feature(pool, tmp_path):
-    result = check(pool, tmp_path, listing(HOLDER, truncated=True), listing(HOLDER, BOB))
+def asked(pool: FakePool) -> list[str]:
+    targets = [body["_target"] for path, body in pool.members[0].requests if "auth" in path]
+    return [target.partition("?")[2] for target in targets]
+
+
+def test_a_long_list_is_read_in_pages(pool, tmp_path):
+    first = {**listing(HOLDER, truncated=True, silent=True), "next": "17.5"}
+    result = check(pool, tmp_path, first, listing(HOLDER, BOB))
+    assert "deny cad for bob  bob" in result.stdout
+    assert asked(pool) == ["limit=9999", "limit=9999&server=alpha&from=17.5"]
+
+
+def test_a_release_without_pages_is_asked_by_server_and_feature(pool, tmp_path):
+    refusal = Reply(400, {"status": 400, "code": "invalid_request", "detail": "unknown: limit"})
+    result = check(pool, tmp_path, refusal, CUT, CUT, listing(HOLDER, BOB))
     assert result.exit_code == 0, result.output
     assert "deny cad for bob  bob" in result.stdout
     assert "part of the effect" not in result.stderr
-    asked = [body["_target"] for path, body in pool.members[0].requests if "auth" in path]
-    assert asked == ["/v1/authorizations", "/v1/authorizations?feature=cad"]
+    assert asked(pool) == ["limit=9999", "", "server=alpha", "feature=cad&server=alpha"]
 
 
 def test_holders_that_are_missing_are_named(pool, tmp_path):
     result = check(pool, tmp_path, listing(HOLDER, silent=True))
     assert "part of the effect: holders are missing, those at beta" in result.stderr
-    cut = listing(truncated=True), listing(HOLDER, truncated=True)
+    cut = CUT, CUT, CUT
     assert "holders are missing, some of cad" in check(pool, tmp_path, *cut).stderr
     found = json.loads(check(pool, tmp_path, *cut, options=("--json",)).stdout)
     assert found["missing"] == ["some of cad"]

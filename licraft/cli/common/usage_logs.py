@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from licraft.cli.common.all_checkouts import fetch_checkouts
 from licraft.cli.common.failures import NotPossible
 from licraft.cli.common.messages import at_terminal
 from licraft.cli.common.options import PoolOptions
@@ -18,6 +19,7 @@ from licraft.reports.calendar import Period
 from licraft.reports.log_lines import Line, LogLines
 from licraft.reports.usage import Held
 from licraft.server.administration.held_seats import held_seats
+from licraft.wire import AuthorizationList
 
 if TYPE_CHECKING:
     from licraft.client import Client
@@ -77,7 +79,8 @@ def from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     """The log from the time `begin` on, of a server whose log goes back as far as possible."""
     with pool.client() as client:
         features = client.features()
-        listed, offline = client.authorizations(), _offline(client)
+        found, offline = fetch_checkouts(client, features), _offline(client)
+    listed = AuthorizationList(found.checkouts, bool(found.truncated), found.as_of)
     seats = {feature.feature: feature.deployed for feature in features}
     licensed = {feature.feature: feature.entitled for feature in features}
     held = held_seats(listed, offline)

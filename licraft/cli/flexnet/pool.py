@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from licraft import __version__
+from licraft.cli.common.all_checkouts import fetch_checkouts
 from licraft.cli.flexnet import names
 from licraft.cli.flexnet.report import (
     REFUSED,
@@ -184,19 +185,11 @@ def numbered(
 def _checkouts(
     client: Client, features: list[FeatureView], feature: str | None
 ) -> tuple[list[AuthorizationView], frozenset[str]]:
-    """All checkouts, and the servers that have more; the pool cuts long lists."""
-    parts = [client.authorizations(feature)]
-    unlisted = {name for name, as_of in parts[0].as_of.items() if as_of is None}
-    if parts[0].truncated:
-        for server in parts.pop().as_of.keys() - unlisted:
-            own = [client.authorizations(feature, None, server)]
-            if own[0].truncated and feature is None:
-                used = [f.feature for f in features if f.in_use]
-                own = [client.authorizations(name, None, server) for name in used]
-            parts += own
-            if any(part.truncated for part in own):
-                unlisted.add(server)
-    return [checkout for part in parts for checkout in part.authorizations], frozenset(unlisted)
+    """All checkouts, and the servers that have more."""
+    listed = fetch_checkouts(client, features, feature)
+    unlisted = {name for name, as_of in listed.as_of.items() if as_of is None}
+    unlisted.update(query.server for query in listed.truncated if query.server)
+    return listed.checkouts, frozenset(unlisted)
 
 
 def _held(listed: list[AuthorizationView], down: set[str]) -> dict[str, list[AuthorizationView]]:

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from licraft.core.outcomes import Code
 from licraft.errors import TextError
+from licraft.monitoring.checkout_pages import CheckoutPager, PageQuery
 from licraft.monitoring.policy_preview import PolicyPreview
 from licraft.policies.policy import read_policy
 from licraft.policies.preview import preview
@@ -33,14 +34,16 @@ class PolicyTrials:
                 return Problem(400, Code.INVALID_REQUEST, str(fault), field="text")
             listed = self._views.features()
             features = (listed if isinstance(listed, FeatureList) else await listed).features
-            lists = {"": await self._holders("")}
-            if lists[""].truncated:
-                used = [view.feature for view in features if view.in_use]
-                lists = {feature: await self._holders(feature) for feature in used}
+            pager = CheckoutPager(features)
+            for query in pager:
+                pager.add(query, await self._page(query))
             now = datetime.fromtimestamp(self._here.clock.wall(), UTC)
-            return await asyncio.to_thread(preview, policy, features, lists, now)
+            return await asyncio.to_thread(preview, policy, features, pager, now)
 
-    async def _holders(self, feature: str) -> AuthorizationList:
-        found = await self._views.authorizations(feature, None, None)
-        assert isinstance(found, AuthorizationList)  # Only the name of a server can be wrong.
+    async def _page(self, query: PageQuery) -> AuthorizationList:
+        found = await self._views.authorizations(
+            query.feature, None, query.server, limit=query.limit, from_s=float(query.start or 0)
+        )
+        if isinstance(found, Problem):  # The server has left the pool since the first page.
+            return AuthorizationList([], False, {})
         return found

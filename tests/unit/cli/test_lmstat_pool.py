@@ -60,7 +60,7 @@ def seat(id: str, server: str = "alpha", feature: str = "cad", count: int = 1) -
 
 @dataclass
 class FakeClient:
-    """Answers as a pool does that lists `most` checkouts at a time."""
+    """Answers as a pool does that lists `most` checkouts at a time, and has no pages."""
 
     seats: list[AuthorizationView]
     most: int = 1000
@@ -114,7 +114,7 @@ class FakeClient:
         return view
 
     def authorizations(
-        self, feature: str | None = None, user: str | None = None, server: str | None = None
+        self, feature: str | None, server: str | None, limit: int, start: str | None
     ) -> AuthorizationList:
         self.asked.append((feature, server))
         found = [

@@ -1,0 +1,29 @@
+"""Fetches all checkouts of a pool for a command: a single list has at most 10,000."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from licraft.errors import InvalidRequest
+from licraft.monitoring.checkout_pages import CheckoutPager
+from licraft.wire import FeatureView
+
+if TYPE_CHECKING:
+    from licraft.client import Client
+
+
+def fetch_checkouts(
+    client: Client, features: Sequence[FeatureView], feature: str | None = None
+) -> CheckoutPager:
+    """The checkouts of all `features`, or of one `feature`."""
+    pager = CheckoutPager(features, feature)
+    for query in pager:
+        try:
+            page = client.authorizations(
+                query.feature, server=query.server, limit=query.limit, start=query.start
+            )
+        except InvalidRequest:  # Older releases do not know `limit` or `from`.
+            page = client.authorizations(query.feature, server=query.server)
+        pager.add(query, page)
+    return pager

@@ -1,0 +1,57 @@
+"""A policy preview lists each holder once, also when they are more than one list holds."""
+
+import pytest
+
+from licraft.monitoring import checkout_pages
+from licraft.server.administration import views
+from licraft.server.seats import reports
+from licraft.testing import InProcessPool
+from licraft.wire import CheckoutRequest, ClientInfo, PolicyRequest
+
+FEATURES = [f"f{number}" for number in range(30)]
+POLICY = """number: 1
+rules:
+- limit: "*"
+  for: everyone
+  each: 1
+- deny: "*"
+  for: everyone
+"""
+
+
+@pytest.mark.parametrize("is_gamma_old", [False, True])
+async def test_the_number_of_listings_does_not_grow_with_the_features(monkeypatch, is_gamma_old):
+    monkeypatch.setattr(checkout_pages, "PAGE_SIZE", 9)
+    monkeypatch.setattr(views, "LIST_LIMIT", 10)
+    monkeypatch.setattr(reports, "LIST_LIMIT", 10)
+    listings, listing = [], reports.Reports.listing
+
+    def counted(self, search):
+        listings.append(search)
+        return listing(self, search)
+
+    async with InProcessPool(3, threshold=1.0) as pool:
+        shares = dict.fromkeys(FEATURES, "alpha:1^gamma:1")
+        await pool.install(dict.fromkeys(FEATURES, 2), distribution=shares)
+        users = []
+        for feature in FEATURES:
+            for server in ("alpha", "gamma"):
+                users.append(f"{server}-{feature}")
+                request = CheckoutRequest(feature, client=ClientInfo(user=users[-1]))
+                assert (await pool.checkout(server, request))[0] == 201
+                await pool.advance(0.001)
+        await pool.advance(3.0)  # Until the servers have reported their seats in use.
+        beta = pool.server("beta")
+        if is_gamma_old:  # It is sent only requests that state version 2 has.
+            monkeypatch.setattr(beta.state.servers["gamma"], "knows", 2)
+        monkeypatch.setattr(reports.Reports, "listing", counted)
+        found = await beta.preview_policy(PolicyRequest(POLICY))
+        monkeypatch.undo()
+
+    # Nobody exceeds the limit, unless a checkout at the edge of two pages is counted twice.
+    assert [rule.refused for rule in found.rules] == [[], sorted(users)]
+    assert found.missing == []
+    assert len([each for each in listings if each.server == "alpha"]) <= 5
+    assert {each.server for each in listings if each.feature} <= (
+        {"gamma"} if is_gamma_old else set()
+    )
