@@ -236,7 +236,10 @@ def _whom(people: str) -> tuple[str, str]:
 def _waiting(client: Client, feature: str | None) -> list[QueuedView]:
     """The waiting requests; none if the pool is of version 0.1, which does not tell."""
     try:
-        return client.queue(feature).waiting
+        found = client.queue(feature)
+        if found.total > len(found.waiting):  # Earlier releases ignore the limit.
+            found = client.queue(feature, limit=2 * found.total)
+        return found.waiting
     except Denied:
         return []
 

@@ -70,10 +70,10 @@ class FakeClient:
     asked: list[tuple[str | None, str | None]] = field(default_factory=list)
     kept: Kept = field(default_factory=lambda: Kept([], {}, []))
 
-    def queue(self, feature: str | None) -> QueueList:
+    def queue(self, feature: str | None, limit: int = 1000) -> QueueList:
         if self.waiting is None:
             raise Denied("no GET /v1/queue", "not_found")
-        return QueueList(self.waiting, len(self.waiting), {}, [])
+        return QueueList(self.waiting[:limit], len(self.waiting), {}, [])
 
     def offline(self) -> list[OfflineView]:
         return self.kept.offline
@@ -155,6 +155,12 @@ def test_who_waits_is_listed_in_the_order_of_the_queue():
         ("user-x", ["2", "licenses"]),
     ]
     assert check(text).features == {"cad": (100, 1)}
+
+
+def test_more_waiting_requests_are_listed_than_one_answer_has():
+    client = ClientInfo("", "farm", "ws12")
+    waiting = [QueuedView(n, f"c{n}", "cad", 1, client, "beta", NOON) for n in range(1, 1202)]
+    assert shown(FakeClient([seat("a")], waiting=waiting)).count(" queued for ") == 1201
 
 
 def test_what_the_pool_keeps_counts_as_in_use_for_old_scripts():
