@@ -112,8 +112,8 @@ def make(
     """Book seats of all these features for JOB, or of none.
 
     The same again changes nothing; with another --for the job has its seats for longer or shorter.
-    With --from, the seats are taken at that time, as soon as they are free, before all others who
-    wait.
+    With --from, the seats are taken at that time, as soon as they are free. The booking waits like
+    a request that arrived when it was made.
 
     \b
     licraft booking make 4711 cad=2 sim=1 --for 2h

@@ -482,7 +482,7 @@ class LicenseServer:
         if body == QUESTION:
             return self._renewals.answer()
         if body == QUEUE:
-            return self._queue.answer()
+            return await self._queue.answer()
         if body.startswith(POLICY):
             await self.access_rules.expect(body.removeprefix(POLICY))
             return b""

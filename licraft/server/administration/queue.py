@@ -8,6 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
+from collections import defaultdict
+from functools import cached_property
+from itertools import chain, groupby, islice
+from math import inf
+from operator import attrgetter
 
 import msgspec
 
@@ -60,6 +65,45 @@ _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Queued]).decode
 
 
+class _Listing:
+    """The requests of the whole pool at one moment, indexed for the many clients that ask."""
+
+    def __init__(self, rows: list[Queued], silent: list[str]) -> None:
+        self.silent = silent
+        """The servers that have not listed theirs."""
+        rows.sort(key=attrgetter("feature", "turn", "server", "began_s"))
+        self.queues = {name: list(of) for name, of in groupby(rows, attrgetter("feature"))}
+        """The requests for each feature, in their order."""
+        self.held_back: dict[str, list[int]] = {}
+        """The places of those that do not compete for seats."""
+        self.oldest_s: dict[str, float] = {}
+        """When the first of the others began to wait."""
+        for name, queue in self.queues.items():
+            self.held_back[name] = [n for n, row in enumerate(queue, 1) if row.reason in HELD_BACK]
+            competing = (row.began_s for row in queue if row.reason not in HELD_BACK)
+            self.oldest_s[name] = min(competing, default=inf)
+
+    def ahead(self, feature: str, place: int) -> int:
+        """The number of requests before a place that compete for seats."""
+        return place - 1 - bisect_left(self.held_back[feature], place)
+
+    def of_client(self, id: str) -> list[tuple[int, Queued]]:
+        """The requests of a client with their places, by its id or by its name in lists."""
+        return self._by_id.get(id) or self._by_id.get(self._ids_by_name.get(id, ""), [])
+
+    @cached_property
+    def _by_id(self) -> dict[str, list[tuple[int, Queued]]]:
+        found = defaultdict(list)
+        for rows in self.queues.values():
+            for place, row in enumerate(rows, 1):
+                found[row.who].append((place, row))
+        return found
+
+    @cached_property
+    def _ids_by_name(self) -> dict[str, str]:
+        return {name_of(id): id for id in self._by_id}
+
+
 class PoolQueue:
     """The queues of the whole pool, as one server knows them."""
 
@@ -69,7 +113,7 @@ class PoolQueue:
         self._changes = changes
         self._events = events
         self._asked_s = float("-inf")
-        self._asking: asyncio.Task[tuple[list[Queued], list[str]]] | None = None
+        self._asking: asyncio.Task[_Listing] | None = None
         self._announcing: set[asyncio.Task[None]] = set()
         self._turnover = Turnover(events)
 
@@ -78,37 +122,35 @@ class PoolQueue:
 
         `id` is the id that the client has sent, or its name in this list.
         """
-        line, silent = await self._line()
-        found, total, place, ahead, last = [], 0, 0, 0, ""
-        since_s = now_s = self._here.clock.wall()
-        for number, one in enumerate(line, 1):
-            if one.feature != last:
-                place, ahead, last = 0, 0, one.feature
-            place, competes = place + 1, one.reason not in HELD_BACK
-            if feature == one.feature and competes:
-                since_s = min(since_s, one.began_s)
-            if feature in ("", one.feature) and (not id or id in (one.who, name_of(one.who))):
-                total += 1
-                if total <= limit:
-                    found.append(_view(one, place, ahead))
-            ahead += competes
-            if not number % _AT_ONCE:
-                await asyncio.sleep(0)  # Checkouts have their turn.
+        listing = await self._listing()
+        if id:
+            rows = [row for row in listing.of_client(id) if feature in ("", row[1].feature)]
+            total = len(rows)
+        else:
+            queues = [listing.queues.get(feature, [])] if feature else [*listing.queues.values()]
+            rows = list(islice(chain.from_iterable(enumerate(each, 1) for each in queues), limit))
+            total = sum(map(len, queues))
+        found = [
+            _view(one, place, listing.ahead(one.feature, place)) for place, one in rows[:limit]
+        ]
+        now_s = self._here.clock.wall()
+        since_s = min(now_s, listing.oldest_s.get(feature, now_s))
         features = [feature] if feature else self._turnover.waited_for
         usual = {name: seconds for name in features if (seconds := self.usual_s(name))}
         pace_s = self._turnover.pace_s(feature, since_s, now_s)
-        return QueueList(found, total, usual, silent, pace_s, self._turnover.held_s(feature))
+        return QueueList(
+            found, total, usual, listing.silent, pace_s, self._turnover.held_s(feature)
+        )
 
     async def place(self, feature: str, turn: int) -> int:
         """The place in the queue of a feature that belongs to a turn."""
-        line, _ = await self._line()
-        before = bisect_left(line, (feature, turn), key=lambda one: (one.feature, one.turn))
-        return before - bisect_left(line, feature, key=lambda one: one.feature) + 1
+        queue = (await self._listing()).queues.get(feature, [])
+        return bisect_left(queue, turn, key=attrgetter("turn")) + 1
 
     async def held_back(self, feature: str) -> list[int]:
         """The sorted turns of the requests for a feature that do not compete for its seats."""
-        line, _ = await self._line()
-        return [one.turn for one in line if one.feature == feature and one.reason in HELD_BACK]
+        listing = await self._listing()
+        return [listing.queues[feature][n - 1].turn for n in listing.held_back.get(feature, ())]
 
     def usual_s(self, feature: str) -> float | None:
         """For how long people have waited for a feature of late; None if nobody has."""
@@ -116,8 +158,7 @@ class PoolQueue:
 
     async def serve_first(self, id: str) -> Problem | None:
         """Have a client that waits served before all others; None when that is done."""
-        line, _ = await self._line()
-        waits = next((one for one in line if id in (one.who, name_of(one.who))), None)
+        waits = next((one for _, one in (await self._listing()).of_client(id)), None)
         if waits is None:
             detail = f"nobody waits under the id {id}: `licraft queue` lists who waits"
             return Problem(404, Code.NOT_FOUND, detail, field="id")
@@ -151,44 +192,35 @@ class PoolQueue:
             place=place,
         )
 
-    def answer(self) -> bytes:
+    async def answer(self) -> bytes:
         """The requests that wait at this server."""
-        rows = map(msgspec.structs.astuple, self._own())
+        rows = map(msgspec.structs.astuple, await self._own())
         return _encode([row[:-1] if row[-1] == WaitReason.SEATS else row for row in rows])
 
-    def _own(self) -> list[Queued]:
-        ahead_s = self._here.clock.wall() - self._here.now()
-        return [
-            Queued(
-                queue.feature,
-                request.turn,
-                request.began_s + ahead_s,
-                request.who,
-                request.count,
-                request.client,
-                self._here.name,
-                request.wait_reason.value,
-            )
-            for queue in self._grants.waiting.busy_queues()
-            for request in listed(queue)
-        ]
+    async def _own(self) -> list[Queued]:
+        ahead_s, name = self._here.clock.wall() - self._here.now(), self._here.name
+        waiters = [each for queue in self._grants.waiting.busy_queues() for each in listed(queue)]
+        rows: list[Queued] = []
+        for first in range(0, len(waiters), _AT_ONCE):
+            if first:
+                await asyncio.sleep(0)  # Checkouts have their turn.
+            rows += (_row(each, name, ahead_s) for each in waiters[first : first + _AT_ONCE])
+        return rows
 
-    async def _line(self) -> tuple[list[Queued], list[str]]:
-        """All who wait, by feature and then in their order, and the servers that do not say."""
+    async def _listing(self) -> _Listing:
         now = self._here.now()
         if self._asking is None or now >= self._asked_s + _FRESH_S:
             self._asked_s = now
             self._asking = asyncio.get_running_loop().create_task(self._ask_all())
         return await asyncio.shield(self._asking)
 
-    async def _ask_all(self) -> tuple[list[Queued], list[str]]:
+    async def _ask_all(self) -> _Listing:
         servers = self._here.state.servers.values()
         others = [s.name for s in servers if s.name != self._here.name and s.acts]
         answers = await asyncio.gather(*map(self._ask, others))
         silent = [name for name, said in zip(others, answers, strict=True) if said is None]
-        line = self._own() + [one for said in answers if said for one in said]
-        line.sort(key=lambda one: (one.feature, one.turn, one.server, one.began_s))
-        return line, silent
+        rows = await self._own() + [one for said in answers if said for one in said]
+        return _Listing(rows, silent)
 
     async def _ask(self, server: str) -> list[Queued] | None:
         """The requests that wait at another server; None if it does not say."""
@@ -201,7 +233,28 @@ class PoolQueue:
             return None
 
 
-def _view(one: Queued, place: int, ahead: int) -> QueuedView:
+def _waiting(queue: FeatureQueue) -> list[Waiter]:
+    """The requests of a queue, without the kept place of a program that has asked again.
+
+    A request without an `id` cannot take up its place again, and gets a second one.
+    """
+    kept = {waiter for waiter in queue.overdue if waiter.decision.done()}
+    if not kept:
+        return list(queue.waiters)
+    asking = {(r.client[1:], r.count) for r in queue.waiters if not r.decision.done()}
+    return [r for r in queue.waiters if r not in kept or (r.client[1:], r.count) not in asking]
+
+
+def _row(waiter: Waiter, server: str, ahead_s: float) -> Queued:
+    """A request as servers list it; the wall clock is `ahead_s` of the monotonic one."""
+    standing, began_s = waiter.standing, waiter.began_s + ahead_s
+    who, reason = waiter.who, waiter.wait_reason
+    return Queued(
+        standing.feature, waiter.turn, began_s, who, standing.count, waiter.client, server, reason
+    )
+
+
+def _view(one: Queued, place: int) -> QueuedView:
     priority, _ = parts(one.turn)
     return QueuedView(
         place,
