@@ -99,12 +99,19 @@ class SavedUsage(Struct, forbid_unknown_fields=True):
     lines: str
 
 
-class AskNote(Struct, frozen=True):
-    """A colleague asks for the seats. Several heartbeats may bring it: show each `id` once."""
+TIME_LIMIT = "time_limit"
+
+
+class AskNote(Struct, frozen=True, omit_defaults=True):
+    """A colleague asks for the seats. Several heartbeats may bring it: show each `id` once.
+
+    With the `cause` `time_limit`, it is the warning that the checkout is about to end.
+    """
 
     id: str
     by: str
     note: str
+    cause: str = ""
 
 
 class AuditValue(Struct, frozen=True, omit_defaults=True):

@@ -151,6 +151,7 @@ class Authorization(Struct):
     options: dict[str, str] | UnsetType = UNSET
     # After so many idle seconds the seats are taken back; left out if they are not.
     idle_after: float | UnsetType = UNSET
+    ends_in: float | UnsetType = UNSET  # seconds until the time limit of the policy, if any
 
 
 class CheckoutsAnswer(Struct):
@@ -171,6 +172,7 @@ class HeartbeatResult(Struct, omit_defaults=True):
     down_index: int | None = None
     code: str | None = None
     ask: AskNote | None = None
+    ends_in: float | None = None
 
 
 HEARTBEAT_STATUSES = ("renewed", "adopted", "converted", "pending", "confirm", "lost")

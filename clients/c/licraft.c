@@ -2927,15 +2927,18 @@ static void prolong(struct client *client, struct seat *seat, struct server *ser
     seat->failures = seat->pending = seat->waits = 0;
 }
 
-/* Keep a colleague's ask for the program. Several heartbeats bring the same one. */
+/* Keep a colleague's ask, or a time limit's warning. Several heartbeats bring the same one. */
 static void hear_ask(struct seat *seat, const char *ask) {
     char id[ID_SIZE], by[4 * 64 + 1], words[4 * 200 + 1];
     licraft_error line;
     if (!string_of(member(ask, "id"), id, sizeof id) || !strcmp(id, seat->ask_id)) return;
     string_of(member(ask, "by"), by, sizeof by);
     string_of(member(ask, "note"), words, sizeof words);
-    fail(&line, 0, "%s asks for the seat of %s%s%s", *by ? by : "somebody", seat->feature,
-         *words ? ": " : "", words);
+    if (says(member(ask, "cause"), "time_limit"))
+        fail(&line, 0, "time limit for the seat of %s: %s", seat->feature, words);
+    else
+        fail(&line, 0, "%s asks for the seat of %s%s%s", *by ? by : "somebody", seat->feature,
+             *words ? ": " : "", words);
     char *text = copy_of(line.text);
     if (!text) return; /* The next heartbeat brings it again. */
     free(seat->ask);
@@ -2975,6 +2978,8 @@ static void take_result(struct client *client, struct seat *seat, struct server 
         lose(seat,
              !strcmp(text, "removed")           ? "an administrator has ended it"
              : !strcmp(text, "idle")            ? "the program has not used it for too long"
+             : !strcmp(text, "time_limit")      ? "it has reached the time limit of the policy"
+             : !strcmp(text, "released")        ? "its user has released it from elsewhere"
              : !strcmp(text, "not_licensed")    ? "its license has expired"
              : !strcmp(text, "unknown_feature") ? "the pool has no license for it any more"
              : !strcmp(text, "no_seats") ? "its server failed, and the others have no seats left"

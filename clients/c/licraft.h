@@ -69,7 +69,7 @@ enum {
     LICRAFT_ENDED = 5,   /* lost for good, or given back: stop working */
     LICRAFT_CLOSED = 6,  /* the client is closed: no more events come */
     LICRAFT_QUEUED = 7,  /* the request waits, and has a new `place` */
-    LICRAFT_ASKED = 8,   /* a colleague asks for the seat, which stays: show `text` */
+    LICRAFT_ASKED = 8,   /* a colleague asks for the seat, or its time limit is near: show `text` */
     /* The CA certificate in `ca_file` expires within 30 days: show or log `text`. The seat stays.
        A client reports it at most once a day, after LICRAFT_GRANTED. */
     LICRAFT_CA_EXPIRING = 9

@@ -1,4 +1,4 @@
-"""The calls by which people work with a pool: asks for seats, trials of a policy, notices."""
+"""The calls by which people work with a pool: asks, releases, trials of a policy, notices."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from licraft.core.outcomes import Code
 from licraft.monitoring.asks import Ask, AskList, AskRequest
 from licraft.monitoring.notices import NoticeList
 from licraft.monitoring.policy_preview import PolicyPreview
+from licraft.monitoring.releases import OwnSeat, OwnSeatList, ReleaseRequest
 from licraft.wire import Name, PolicyRequest
 
 DESK_CALLS = (
@@ -38,6 +39,38 @@ DESK_CALLS = (
         parameters=(
             Parameter("feature", "query", Name, "Only for this feature", "cad"),
             Parameter("user", "query", Name, "Only to this holder", "ann"),
+        ),
+    ),
+    Call(
+        name="release",
+        method="POST",
+        path="/v1/releases",
+        access=Access.ANY,
+        summary="Release a checkout of your own, if the policy allows it",
+        ask=lambda server, body, _: server.self_release.release(body),
+        request=ReleaseRequest,
+        answers={202: OwnSeat},
+        problems={
+            403: (Code.EXCLUDED,),
+            404: (Code.NOT_FOUND,),
+            409: (Code.INVALID_REQUEST,),
+            503: (Code.NO_QUORUM, Code.DRAINING, Code.OUTCOME_UNKNOWN),
+        },
+    ),
+    Call(
+        name="own_seats",
+        method="GET",
+        path="/v1/releases",
+        access=Access.ANY,
+        summary="The seats of a user, and which of them the user may release",
+        ask=lambda server, _, parameters: server.self_release.listed(
+            parameters.get("user", ""), parameters.get("feature", "")
+        ),
+        answers={200: OwnSeatList},
+        problems={},
+        parameters=(
+            Parameter("user", "query", Name, "The user; required", "ann"),
+            Parameter("feature", "query", Name, "Only for this feature", "cad"),
         ),
     ),
     Call(
@@ -83,7 +116,19 @@ _ASK = {
     "note": "for an hour, please",
 }
 
+_OWN_SEAT = {
+    "checkout": "alpha-1-42",
+    "feature": "cad",
+    "count": 1,
+    "client": _ASK["client"],
+    "refusal": "",
+    "releasing": True,
+}
+
 EXAMPLES: dict[str, Any] = {
+    "ReleaseRequest": {"checkout": "alpha-1-42", "user": "ann"},
+    "OwnSeat": _OWN_SEAT,
+    "OwnSeatList": {"seats": [_OWN_SEAT]},
     "AskRequest": {"checkout": "alpha-1-42", "by": "bob", "note": "for an hour, please"},
     "Ask": _ASK,
     "AskList": {"asks": [_ASK]},

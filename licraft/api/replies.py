@@ -51,6 +51,8 @@ TITLES: dict[str, str] = {
     Code.NO_SEATS: "No seats are available",
     Code.REMOVED: "An administrator ended the checkout",
     Code.IDLE: "The seats were not used for too long",
+    Code.TIME_LIMIT: "The checkout has reached its time limit",
+    Code.RELEASED: "The user released the checkout",
     Code.EXCEEDS_ENTITLEMENT: "More than the license grants",
     Code.STALE_SEQUENCE: "The license file is not newer",
     Code.INVALID_LICENSE: "The license file cannot be used",

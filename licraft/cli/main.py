@@ -41,6 +41,7 @@ GROUPS = {
         "offline": "Take seats along to a machine without a network.",
         "booking": "Book seats for a job before it begins.",
         "ask": "Ask a colleague for a seat.",
+        "release": "Release a seat that you left on another machine.",
         "revoke": "Revoke checkouts (administrator).",
     },
     "Licenses and rules": {

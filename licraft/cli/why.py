@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+import socket
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -16,11 +17,12 @@ from licraft.cli.common.types import Count
 from licraft.errors import ClientError
 from licraft.monitoring.check import Check
 from licraft.monitoring.queue import QueuedView, QueuePlace
-from licraft.people import same_user
+from licraft.people import is_machine, same_user
 from licraft.wire import AuthorizationView, ClientInfo
 
 if TYPE_CHECKING:
     from licraft.client import Client
+    from licraft.monitoring.releases import OwnSeat
 
 _SHOWN = 10
 _OWN = 3
@@ -70,6 +72,7 @@ def why(
     with pool.client() as client:
         check = client.check(feature, count, version, asker.user, asker.host, display)
         queued = [] if pool.as_json or check.granted else _own_requests(client, feature, asker)
+        own = [] if user or pool.as_json else _releasable(client, check)
     if pool.as_json:
         print_json(check)
         return OK if check.granted else DENIED
@@ -79,7 +82,7 @@ def why(
         print_table(_HOLDERS, check.holders[:_SHOWN])
         if len(check.holders) > _SHOWN:
             click.echo(f"and more: `licraft holders --feature {shlex.quote(feature)}`")
-    steps = [*map(_own_place, queued[:_OWN]), *advice(check, asker)]
+    steps = [*map(_own_place, queued[:_OWN]), *advice(check, asker, own)]
     if steps:
         click.echo()
     for what, how in steps:
@@ -101,6 +104,18 @@ def _own_place(request: QueuedView) -> tuple[str, str]:
     return "Already waiting", f"{request.client.host or 'a program'} is {place_text(place)}"
 
 
+def _releasable(client: Client, check: Check) -> list[OwnSeat]:
+    """The asker's seats on other machines whose release could help, and is allowed."""
+    if check.reason not in ("no_seats", "limit_reached"):
+        return []
+    try:
+        own = client.own_seats(check.feature)
+    except ClientError:
+        return []  # Earlier releases have no such call, and guests may not make it.
+    here = socket.gethostname()
+    return [each for each in own if not (each.refusal or is_machine(here, each.client.host))]
+
+
 def answer(check: Check) -> str:
     """The answer in one sentence."""
     if check.granted and check.reuses:
@@ -119,7 +134,9 @@ def answer(check: Check) -> str:
     return f"{asked} of {check.feature}: {check.summary}."
 
 
-def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:
+def advice(
+    check: Check, asker: ClientInfo, releasable: Sequence[OwnSeat] = ()
+) -> Iterator[tuple[str, str]]:
     """Advice for the asker and for an administrator: a few words, and the way."""
     feature = shlex.quote(check.feature)
     match check.reason:
@@ -127,7 +144,7 @@ def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:
             yield "Ask for fewer", f"the pool has {seats(check.in_service)} in all"
             yield "Administrator", "a new license code: licraft license add-code CODE"
         case "no_seats":
-            yield from _waiting(check, asker, feature)
+            yield from _waiting(check, asker, feature, releasable)
         case "unknown_feature":
             yield "All features", "licraft features"
         case "not_licensed":
@@ -141,11 +158,22 @@ def advice(check: Check, asker: ClientInfo) -> Iterator[tuple[str, str]]:
             yield "All rules", "licraft policy show"
         case _ if check.help:
             yield "What would help", check.help
+    if check.reason == "limit_reached":
+        yield from _release(feature, releasable)
     if check.contact and not check.granted:
         yield "Whom to ask", check.contact
 
 
-def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[str, str]]:
+def _release(feature: str, releasable: Sequence[OwnSeat]) -> Iterator[tuple[str, str]]:
+    if releasable:
+        host = releasable[0].client.host
+        which = f"--host {shlex.quote(host)}" if host else f"--id {releasable[0].checkout}"
+        yield "Release yours", f"licraft release {feature} {which}"
+
+
+def _waiting(
+    check: Check, asker: ClientInfo, feature: str, releasable: Sequence[OwnSeat]
+) -> Iterator[tuple[str, str]]:
     """Advice for the time while others have the seats."""
     many = f" -n {check.count}" if check.count > 1 else ""
     yield "Wait for it", f"licraft exec {feature}{many} --wait 1h -- COMMAND"
@@ -160,6 +188,7 @@ def _waiting(check: Check, asker: ClientInfo, feature: str) -> Iterator[tuple[st
             for holder in own[:3]
         )
         yield "Yours already", f"{seats(sum(holder.count for holder in own))}: {places}"
+    yield from _release(feature, releasable)
     others = [holder for holder in check.holders if holder not in own]
     if others:
         longest = others[0]

@@ -41,7 +41,7 @@ def _unfit(given: Mapping[str, object], name: str, expected: str) -> InvalidRequ
 
 def functions(*given: Callable[..., object] | None) -> Functions:
     """Name the functions that hear of a seat."""
-    return dict(zip(("on_lost", "on_suspended", "on_resumed", "on_asked"), given))
+    return dict(zip(("on_lost", "on_suspended", "on_resumed", "on_asked", "on_ending"), given))
 
 
 def check_callbacks(**given: object) -> None:

@@ -32,6 +32,7 @@ from licraft.client.introduction import client_info
 from licraft.client.offline_calls import AsyncOfflineCalls
 from licraft.client.place import OnWaiting, place_told
 from licraft.client.proof import VendorKey, Verifier
+from licraft.client.release_calls import AsyncReleaseCalls
 from licraft.client.seats import Hold, SeatView
 from licraft.client.servers import Routes, given_ca, given_pool
 from licraft.client.sharing import Sharing
@@ -51,7 +52,7 @@ _abandoned: list[object] = []
 """Parts of the parent's clients, in a child process: unused, and never finalized."""
 
 
-class AsyncClient(AsyncOfflineCalls):
+class AsyncClient(AsyncOfflineCalls, AsyncReleaseCalls):
     """A program's access to a pool of license servers, for use on one event loop.
 
     `urls` are servers of the pool, at most 16, in the order to try them until a server has sent
@@ -142,13 +143,14 @@ class AsyncClient(AsyncOfflineCalls):
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
         on_asked: Callable[[AsyncSeat, str, str], object] | None = None,
+        on_ending: Callable[[AsyncSeat, float], object] | None = None,
     ) -> Checkout[AsyncSeat]:
         """Take seats of a feature: `await` it for an `AsyncSeat`, or use it with `async with`.
 
         The arguments and the errors are those of `Client.checkout`. The functions are called on the
         event loop, and may be coroutine functions.
         """
-        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         check_callbacks(on_waiting=on_waiting, **heard)
         place = place_of_call()
 
@@ -175,6 +177,7 @@ class AsyncClient(AsyncOfflineCalls):
         on_resumed: Callable[[AsyncSeat], object] | None = None,
         on_asked: Callable[[AsyncSeat, str, str], object] | None = None,
         on_waiting: OnWaiting | None = None,
+        on_ending: Callable[[AsyncSeat, float], object] | None = None,
     ) -> Checkout[AsyncSeats]:
         """Take seats of several features, such as {"cad": 1, "sim": 2}: all of them or none.
 
@@ -182,7 +185,7 @@ class AsyncClient(AsyncOfflineCalls):
         The other arguments and the errors are those of `checkout`; functions are called for each
         seat. Raises Denied if the pool's servers are of a release that does not know this call.
         """
-        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         check_callbacks(on_waiting=on_waiting, **heard)
         place = place_of_call()
 

@@ -39,7 +39,7 @@ from licraft.client.tasks import any_within, end
 from licraft.client.teller import log
 from licraft.client.transport import Answer, Gate, NoAnswer, Transport
 from licraft.errors import LicraftError, NotAuthorized
-from licraft.pool_bodies import AskNote
+from licraft.pool_bodies import TIME_LIMIT, AskNote
 from licraft.texts import one_line
 from licraft.wire import HeartbeatAnswer, HeartbeatRequest, HeartbeatResult
 
@@ -391,6 +391,7 @@ class Renewer:
             return
         hold.token_refused = False
         hold.moved(url, result.id or hold.id, result.token or hold.token, result.server)
+        hold.limited(result.ends_in)
         if result.ask is not None:
             _tell_ask(hold, result.ask)
         # After a failure many clients ask at the same time: spread their next heartbeats.
@@ -421,10 +422,15 @@ class Renewer:
 
 
 def _tell_ask(hold: Hold, ask: AskNote) -> None:
-    """Tell the program that a colleague asks for its seats, once for each ask."""
-    if ask.id not in hold.told_asks:
-        hold.told_asks.add(ask.id)
-        by, note = one_line(ask.by[:64]), one_line(ask.note[:200])
+    """Tell the program once that a colleague asks for its seats, or that their time is near."""
+    if ask.id in hold.told_asks:
+        return
+    hold.told_asks.add(ask.id)
+    by, note = one_line(ask.by[:64]), one_line(ask.note[:200])
+    if ask.cause == TIME_LIMIT:
+        log.warning("seat %s of %s: %s", hold.id, hold.feature, note, context=hold.context())
+        hold.warn(by, note)
+    else:
         text = "%s asks for seat %s of %s%s"
         log.warning(text, by, hold.id, hold.feature, note and f": {note}", context=hold.context())
         hold.tell("on_asked", by, note)

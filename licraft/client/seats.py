@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Hashable, Iterable, Iterator, M
 from contextvars import Context, copy_context
 from typing import Any, NoReturn, Protocol, TypeVar
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.client.arguments import Functions, Place
@@ -34,6 +35,8 @@ _CAUSES = {
     "unknown_feature": "the pool has no license for this feature any more",
     "no_seats": "the server failed, and the others have no seats left",
     "idle": "the program has not used it for too long",
+    "time_limit": "the checkout has reached the time limit of the pool's policy",
+    "released": "its user released it with `licraft release` or in the web UI",
 }
 """The causes of the losses that a server tells by a code."""
 
@@ -77,6 +80,8 @@ class Hold:
         self.expires_in_days = None if self.expires is None else granted.expires_in_days or 0
         self.version, self.options = granted.version or None, dict(granted.options or {})
         self.idle_after = granted.idle_after or None
+        self.ends_at = None if granted.ends_in is UNSET else clock() + granted.ends_in
+        """When the checkout reaches its time limit, if it has one."""
         self.idle_since: float | None = None
         self.told_idle = False
         self.told_asks: set[str] = set()
@@ -159,7 +164,7 @@ class Hold:
             self.heartbeat_ratio, self._tenure = new.heartbeat_ratio, new.tenure()
             self.expires, self.expires_in_days = new.expires, new.expires_in_days
             self.version, self.options, self.until = new.version, new.options, new.until
-            self.idle_after = new.idle_after
+            self.idle_after, self.ends_at = new.idle_after, new.ends_at
             return True
 
     def returned(self) -> bool:
@@ -178,6 +183,23 @@ class Hold:
         """Seconds for which the seats stay valid if no server renews them; 0 when they ended."""
         tenure = self.tenure()
         return 0.0 if tenure.ended else max(0.0, tenure.valid_until - self._clock())
+
+    def limited(self, ends_in: float | None) -> None:
+        """Take note of the seconds until the time limit, which a server has just told."""
+        self.ends_at = None if ends_in is None else self._clock() + ends_in
+
+    def ends_in(self) -> float | None:
+        """Seconds until the checkout reaches its time limit; None without one."""
+        ends_at = self.ends_at
+        return None if ends_at is None else max(0.0, ends_at - self._clock())
+
+    def warn(self, by: str, note: str) -> None:
+        """Warn of the time limit: by `on_ending`, or by `on_asked` where that is missing."""
+        for view in self.views():
+            if "on_ending" in view._functions:
+                guarded(view._tell, "on_ending", self.ends_in() or 0.0)
+            else:
+                guarded(view._tell, "on_asked", by, note)
 
     def idle_s(self) -> float:
         """For how many seconds the program has not used the seats."""
@@ -312,6 +334,11 @@ class SeatView:
     def remaining(self) -> float:
         """Seconds for which the seat stays valid if no server renews it; 0 when it is not."""
         return 0.0 if self._left else self._hold.remaining()
+
+    @property
+    def ends_in(self) -> float | None:
+        """Seconds until the pool's policy ends the checkout; None if it has no time limit."""
+        return self._hold.ends_in()
 
     @property
     def lost(self) -> bool:

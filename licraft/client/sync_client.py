@@ -37,6 +37,7 @@ from licraft.client.offline_calls import OfflineCalls
 from licraft.client.own_thread import OwnThread, Undo, Work, is_own_thread, running
 from licraft.client.place import OnWaiting, place_told
 from licraft.client.proof import VendorKey
+from licraft.client.release_calls import ReleaseCalls
 from licraft.client.seats import Hold, SeatsView, SeatView
 from licraft.client.servers import given_ca, given_pool
 from licraft.client.teller import Call
@@ -102,7 +103,7 @@ class Seats(SeatsView[Seat]):
         self.checkin()
 
 
-class Client(OfflineCalls):
+class Client(OfflineCalls, ReleaseCalls):
     """A program's access to a pool of license servers, for use from any thread.
 
     The arguments are those of `AsyncClient`, and `call`. Use it with `with`: at the end, the seats
@@ -174,6 +175,7 @@ class Client(OfflineCalls):
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
         on_asked: Callable[[Seat, str, str], object] | None = None,
+        on_ending: Callable[[Seat, float], object] | None = None,
     ) -> Seat:
         """Take seats of a feature, all or none of them, and return them as one `Seat`.
 
@@ -192,11 +194,13 @@ class Client(OfflineCalls):
             or `place.reason` changes; and with the seconds that people have waited lately, or None.
         shared: use one seat with all parts of the program that ask for the same with `shared`.
         on_asked(seat, by, note): is called when a colleague asks for the seat, which stays.
+        on_ending(seat, seconds_left): is called before a time limit of the pool's policy ends the
+            checkout. Without it, `on_asked` is.
 
         Raises NoSeatsAvailable, UnknownFeature, NotLicensed, LimitReached, NotAuthorized,
         NotProved, InvalidRequest, or PoolUnavailable when no server could answer.
         """
-        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         wish = feature, count, wait, version, id, grace, shared
         return self._call(self._take(wish, heard, on_waiting), _leave)
 
@@ -214,13 +218,14 @@ class Client(OfflineCalls):
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
         on_asked: Callable[[Seat, str, str], object] | None = None,
+        on_ending: Callable[[Seat, float], object] | None = None,
     ) -> Future[Seat]:
         """Take seats as `checkout` does, and return at once: a future for the seat.
 
         A program with a window goes on, gives the future a function with `add_done_callback`, and
         may `cancel` it. That function is called as `on_lost` is.
         """
-        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         wish = feature, count, wait, version, id, grace, shared
         return Waiting(self._started(), self._take(wish, heard, on_waiting), _leave)
 
@@ -253,6 +258,7 @@ class Client(OfflineCalls):
         on_resumed: Callable[[Seat], object] | None = None,
         on_asked: Callable[[Seat, str, str], object] | None = None,
         on_waiting: OnWaiting | None = None,
+        on_ending: Callable[[Seat, float], object] | None = None,
     ) -> Seats:
         """Take seats of several features, such as {"cad": 1, "sim": 2}: all of them or none.
 
@@ -260,7 +266,7 @@ class Client(OfflineCalls):
         errors are those of `checkout`; functions are called for each seat. Raises Denied if the
         pool's servers are of a release that does not know this call.
         """
-        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         check_plain_callbacks(on_waiting=on_waiting, **heard)
         place = place_of_call()
 

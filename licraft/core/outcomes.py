@@ -28,6 +28,8 @@ class Code(StrEnum):
     NO_SEATS = "no_seats"
     REMOVED = "removed"
     IDLE = "idle"
+    TIME_LIMIT = "time_limit"
+    RELEASED = "released"
     EXCEEDS_ENTITLEMENT = "exceeds_entitlement"
     STALE_SEQUENCE = "stale_sequence"
     INVALID_LICENSE = "invalid_license"

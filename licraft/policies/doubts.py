@@ -12,7 +12,7 @@ from itertools import accumulate
 
 from licraft.policies.by_feature import Chapter
 from licraft.policies.policy import Fault, Policy
-from licraft.policies.rule import Rule, listed
+from licraft.policies.rule import VERBS_SINCE, Rule, listed
 from licraft.policies.times import ALWAYS
 from licraft.policies.who import HINTS, Who, near
 
@@ -51,6 +51,15 @@ def doubts(policy: Policy, seats: Mapping[str, int]) -> Iterator[Fault]:
         first, last = chapters[index.chapters[rule.features]].closed
         if rule.verb in ("allow", "deny") and first <= last < rule.line:
             yield Fault(rule.line, f"has no effect: line {first} decides for everyone before")
+
+
+def unsupported(policy: Policy, servers: Mapping[str, int]) -> Iterator[Fault]:
+    """Find the first rule of each verb that some servers ignore, given their state versions."""
+    for verb in sorted(policy.verbs & VERBS_SINCE.keys()):
+        if old := sorted(name for name, knows in servers.items() if knows < VERBS_SINCE[verb]):
+            line = next(rule.line for rule in policy.rules if rule.verb == verb)
+            detail = f"servers of an earlier release ignore `{verb}`: upgrade {', '.join(old)}"
+            yield Fault(line, detail)
 
 
 def _unknown_features(policy: Policy, seats: Mapping[str, int]) -> Iterator[Fault]:

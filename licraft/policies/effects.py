@@ -19,6 +19,8 @@ class Holder:
     feature: str
     person: Person
     count: int = 1
+    granted_at: str = ""
+    """When the checkout began, in ISO 8601; empty if that is unknown."""
 
 
 def refused(
@@ -28,6 +30,17 @@ def refused(
     for holder in holders:
         rule = policy.decide(holder.feature, holder.person, at)
         if rule is not None and not rule.allows:
+            yield rule, holder
+
+
+def overdue(
+    policy: Policy, holders: Iterable[Holder], at: datetime
+) -> Iterator[tuple[Rule, Holder]]:
+    """The holders whose checkouts are already over a time limit, each with its rule."""
+    for holder in holders if "max_time" in policy.verbs else ():
+        since = datetime.fromisoformat(holder.granted_at) if holder.granted_at else at
+        rule = policy.first("max_time", holder.feature, holder.person, since)
+        if rule is not None and 0 < rule.time_s <= (at - since).total_seconds():
             yield rule, holder
 
 
@@ -45,9 +58,9 @@ def exceeding(rule: Rule, holders: Iterable[Holder]) -> Iterator[Holder]:
 def effects(
     policy: Policy, holders: Sequence[Holder], at: datetime
 ) -> Iterator[tuple[Rule, list[Holder]]]:
-    """Each rule with the holders who would get no seat by it."""
+    """Each rule with the holders who would get no seat by it, or lose theirs."""
     found: dict[int, list[Holder]] = defaultdict(list)
-    for rule, holder in refused(policy, holders, at):
+    for rule, holder in (*refused(policy, holders, at), *overdue(policy, holders, at)):
         found[id(rule)].append(holder)
     limited: dict[int, list[Holder]] = defaultdict(list)
     for holder in holders:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import tzinfo
+from math import ceil
 from typing import Any
 
 from licraft.policies.times import ALWAYS, KEYS, Times, read_times
@@ -21,6 +22,9 @@ EACH = "each"
 USUAL_PLACE = 100
 """The priority in the queue for people without a rule `priority`."""
 MAX_PLACE = 999
+VERBS_SINCE = {"max_time": 4, "self_release": 4}
+"""The state version of the first release that knows a verb. Earlier ones ignore its rules."""
+_USUAL_WARNING_S = 15 * 60.0
 _MAX_SAID = 200
 _MAX_TIME_S = 366 * 86_400.0
 
@@ -34,6 +38,7 @@ class Rule:
     request may ask for. A limit is for `each` user, for each machine, or for all its people
     together. `spared` people are exempt. A reservation that `lends` lets others in, and has its
     people served first. It may be for one `version`, or for so many seats of each.
+    For `max_time`, the holder is warned `warn_s` before the end of its `time_s`.
     """
 
     line: int
@@ -52,6 +57,7 @@ class Rule:
     kept: int = 0
     lends: bool = False
     version: str = ""
+    warn_s: float = 0.0
 
     @property
     def allows(self) -> bool:
@@ -73,6 +79,11 @@ class Rule:
                 text += f" of version {self.version}" if self.version else ""
             case "priority":
                 text += f": place {self.place}"
+            case "max_time" if not self.time_s:
+                text += ": no limit"
+            case "max_time":
+                text += f": {shown_duration(self.time_s)}"
+                text += f", warn {shown_duration(self.warn_s)} before"
             case "idle" | "linger" | "offline":
                 text += f": {shown_duration(self.time_s)}"
                 if self.verb == "offline" and self.seats < MAX_SEATS and self.time_s:
@@ -94,6 +105,16 @@ def _time(given: Mapping[str, object], key: str) -> _Values:
         return {"time_s": duration(given[key], 0.0, _MAX_TIME_S)}
     except ValueError as fault:
         raise ValueError(f"{key}: expected {fault}") from None
+
+
+def _max_time(given: Mapping[str, object], key: str) -> _Values:
+    time_s = _time(given, key)["time_s"]
+    if "warn" not in given:
+        return {"time_s": time_s, "warn_s": min(_USUAL_WARNING_S, float(ceil(time_s / 4)), time_s)}
+    warn_s = _time(given, "warn")["time_s"]
+    if not 0 < warn_s < time_s:
+        raise ValueError("warn: expected more than 0, and less than `time`")
+    return {"time_s": time_s, "warn_s": warn_s}
 
 
 def _place(given: Mapping[str, object], key: str) -> _Values:
@@ -132,6 +153,8 @@ _VERBS = {
     "priority": _Verb({"place": _place}),
     "idle": _Verb({"time": _time}),
     "linger": _Verb({"time": _time}),
+    "max_time": _Verb({"time": _max_time}, {"warn": lambda *_: {}}),  # `_max_time` reads both.
+    "self_release": _Verb(),
     "overdraft": _Verb({"seats": _seats}),
     "overtake": _Verb({"seats": _seats}),
     "offline": _Verb(

@@ -58,6 +58,8 @@ def in_rule(
             yield from _in_hours(text)
         elif key == "time" and _SECONDS.fullmatch(text):
             yield f"time: `{text}` is in seconds: write `{text}s`, or `{text}d` for days"
+        elif key == "warn" and _SECONDS.fullmatch(text):
+            yield f"warn: `{text}` is in seconds: write `{text}s`, or `{text}m` for minutes"
         elif key == "time" and rule.verb == "offline" and 0 < rule.time_s < _LEAST_OFFLINE_S:
             yield f"time: `{text}` is less than an hour: a month is `30d`"
         elif key == "version" and text.lower() in ("*", "all", "any", "every"):

@@ -41,6 +41,7 @@ from licraft.server.administration.policy_trials import PolicyTrials
 from licraft.server.administration.queue import QUESTION as QUEUE
 from licraft.server.administration.queue import PoolQueue
 from licraft.server.administration.saved_settings import SavedSettings
+from licraft.server.administration.self_release import SelfRelease
 from licraft.server.administration.services import QUESTION as SERVICE
 from licraft.server.administration.services import Services
 from licraft.server.administration.told_trouble import QUESTION as TROUBLE
@@ -54,11 +55,13 @@ from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
 from licraft.server.clients.bookings import Bookings
 from licraft.server.clients.checkouts import Checkouts
+from licraft.server.clients.endings import Endings
 from licraft.server.clients.failover import Failover
-from licraft.server.clients.holders import HeartbeatsResult, Holders
+from licraft.server.clients.holders import Holders
 from licraft.server.clients.obtaining import Obtaining
 from licraft.server.clients.offline import OfflineSeats
 from licraft.server.clients.proofs import Proofs
+from licraft.server.clients.released_seats import QUESTION as RELEASE
 from licraft.server.clients.remedies import remedy
 from licraft.server.clients.remote_seats import QUESTION as SHARE
 from licraft.server.clients.remote_seats import RemoteSeats
@@ -77,6 +80,7 @@ from licraft.server.events.exchange import QUESTION as EVENTS
 from licraft.server.events.exchange import Exchange
 from licraft.server.events.stream import Events
 from licraft.server.events.usage_log import UsageLog
+from licraft.server.heartbeat_chooser import HeartbeatChooser
 from licraft.server.leader import Leader
 from licraft.server.license.license_keeper import LicenseKeeper
 from licraft.server.license.proof import Prover
@@ -98,7 +102,6 @@ from licraft.server.seats.moves import Moves
 from licraft.server.seats.record_log import RecordLog, boot_id
 from licraft.server.seats.reports import Reports
 from licraft.server.seats.wait_counts import counts_by_feature
-from licraft.wire import HeartbeatRequest
 
 
 class LicenseServer:
@@ -190,8 +193,9 @@ class LicenseServer:
             name, grants, lease, moves, answers, uses.sharing, steps, admission, obtaining, remote
         )
         self._proofs = proofs = Proofs(here, grants, returns, uses.sharing, prover)
-        self._holders = holders = Holders(
-            name, replicated, grants, failover, answers, returns, proofs, rights, uses
+        self._endings = endings = Endings(here, grants, rules, uses, returns, events)
+        holders = Holders(
+            name, replicated, grants, failover, answers, returns, proofs, rights, uses, endings
         )
         checkouts = Checkouts(
             replicated,
@@ -321,6 +325,10 @@ class LicenseServer:
         self.audit = views.audit
         self.watch = watching.watch
         self.asks = Asks(here, grants, reports, events)
+        self._heartbeats = HeartbeatChooser(
+            lease, grants, keeper, holders, self._draining, self.asks
+        )
+        self.self_release = SelfRelease(here, reports, rules, uses.sharing, endings, changes)
         self.latest_denials = denials.latest
         self.history = self._history.last
         self._queue = queue = PoolQueue(here, grants, events, changes)
@@ -410,7 +418,8 @@ class LicenseServer:
         """Have each part of the server do its due work."""
         status = self.engine.status()
         self.lease.tick(status)
-        self._choose_heartbeat()
+        self.heartbeat = self._heartbeats.choose()
+        self._endings.tick()
         self._choose_ruled()
         self._renewals.tick(status)
         acts, may_grant = self.lease.acts(), self.lease.may_grant()
@@ -492,6 +501,8 @@ class LicenseServer:
             return self._told_trouble.take(server, body)
         if body.startswith(SERVICE):
             return await self.services.answer(body)
+        if body.startswith(RELEASE):
+            return self._endings.released.answer(body)
         if body.startswith(USAGE):
             return await self._earlier_usage.answer(server, body)
         if body.startswith(RETURNS):
@@ -515,6 +526,7 @@ class LicenseServer:
         self._renewals.close()
         self._reports.close()
         self._moments.close()
+        self._endings.released.close()
         self._exchange.close()
         self._told_trouble.close()
         self.notices.close()
@@ -547,32 +559,6 @@ class LicenseServer:
         await self.access_rules.up_to_date()
         answer = call(*given, **named)
         return await answer if isinstance(answer, Awaitable) else answer
-
-    # -- heartbeats in special times -------------------------------------------------------
-
-    def _choose_heartbeat(self) -> None:
-        """Choose how heartbeats are answered until the next tick."""
-        if self.lease.draining:
-            self.heartbeat = self._heartbeat_while_draining
-        elif self.keeper.expiry.any_ended():
-            self.heartbeat = self._heartbeat_after_expiry
-        else:
-            self.heartbeat = self._holders.heartbeat
-        self.heartbeat = self.asks.telling(self.heartbeat)
-
-    def _heartbeat_while_draining(
-        self, request: HeartbeatRequest
-    ) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
-        refusal = self._draining.refusal(request.tokens)
-        if refusal is not None:
-            return refusal.status, refusal
-        return self._heartbeat_after_expiry(request)
-
-    def _heartbeat_after_expiry(
-        self, request: HeartbeatRequest
-    ) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
-        """Renew checkouts, except those of expired features whose grace is over."""
-        return self.keeper.expiry.heartbeat(request, self.grants.mint, self._holders.heartbeat)
 
 
 def _raise(fault: BaseException) -> None:

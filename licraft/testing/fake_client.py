@@ -91,12 +91,13 @@ class FakeClient(Client):
         on_waiting: OnWaiting | None = None,
         shared: bool = False,
         on_asked: Callable[[Seat, str, str], object] | None = None,
+        on_ending: Callable[[Seat, float], object] | None = None,
     ) -> Seat:
         """Take seats, as `Client.checkout` does; a test never waits."""
         self._check_open()
         checkout_request(feature, count, wait, version, id, client_info(None, None, None))
         self.asked.append(feature)
-        heard = functions(on_lost, on_suspended, on_resumed, on_asked)
+        heard = functions(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         what = (feature, count, version, id) if shared else None
         if what and (others := [each._hold for each in self.held if each._hold.shared == what]):
             return self._taken(Seat(self, others[0]), heard)
@@ -151,10 +152,11 @@ class FakeClient(Client):
         on_resumed: Callable[[Seat], object] | None = None,
         on_asked: Callable[[Seat, str, str], object] | None = None,
         on_waiting: OnWaiting | None = None,
+        on_ending: Callable[[Seat, float], object] | None = None,
     ) -> Seats:
         """Take seats of several features or of none, as `Client.checkout_all` does."""
         checkouts_request(features, wait, version, id, client_info(None, None, None))
-        called: Any = functions(on_lost, on_suspended, on_resumed, on_asked)
+        called: Any = functions(on_lost, on_suspended, on_resumed, on_asked, on_ending)
         taken: list[Seat] = []
         try:
             for feature, count in features.items():
@@ -186,6 +188,11 @@ class FakeClient(Client):
     def ask_for(self, seat: Seat, by: str, note: str = "") -> None:
         """Have a colleague ask for a seat."""
         seat._hold.tell("on_asked", by, note)
+
+    def warn_of_end(self, seat: Seat, left_s: float = 900.0) -> None:
+        """Warn that a seat reaches its time limit; `lose(seat, "time_limit")` ends it."""
+        seat._hold.limited(left_s)
+        seat._hold.warn("The license policy", "this checkout ends soon; save your work")
 
     def suspend(self, left_s: float = 40.0) -> None:
         """Let no server answer: seats are suspended, and valid for `left_s` seconds."""

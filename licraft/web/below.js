@@ -9,6 +9,7 @@ import { html } from "./library.js";
 import { askForLicense } from "./license.js";
 import { features, granting, pool } from "./state.js";
 import { crowded, events, live, sparing } from "./stream.js";
+import { placeOf } from "./wait-reasons.js";
 import { lingers, Who } from "./who.js";
 import { count, dated, figure, moment, quoted } from "./words.js";
 
@@ -124,12 +125,14 @@ const DID = {
   denied: "was denied",
 };
 
+const ENDED_BY = { released: "released", time_limit: "reached the time limit, and lost" };
+
 /** One event in words: what people did, or what the server says. */
 function Told({ event }) {
-  const did = DID[event.kind];
+  const did = (event.kind === "revoked" && ENDED_BY[event.reason]) || DID[event.kind];
   if (event.kind === "missed") return `${event.count} events are missing here`;
   if (event.kind === "offline" && !event.text) return html`The offline seats of <b>${event.feature}</b> have changed`;
   if (!did || !event.feature) return html`<bdi>${quoted(dated(eventText(event)))}</bdi>`;
   const what = `${did} ${count(event.count, "seat")} of`;
-  return html`<${Who} client=${event.client} /> ${what} <b>${event.feature}</b>`;
+  return html`<${Who} client=${event.client} /> ${what} <b>${event.feature}</b>${event.kind === "waiting" && placeOf(event)}`;
 }

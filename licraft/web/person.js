@@ -9,6 +9,7 @@ import { contactOf, Linked } from "./contact.js";
 import { reasonOf, reasonSentence } from "./denied.js";
 import { useGuess } from "./guess.js";
 import { html, useState } from "./library.js";
+import { OwnSeats } from "./release.js";
 import { askToRevokeAll, byFeature } from "./revoke.js";
 import { granting, names } from "./state.js";
 import { competes, forSeat, waitReason } from "./wait-reasons.js";
@@ -64,6 +65,7 @@ export function Person({ field, name, known, atLeast }) {
         }
       </p>`
     }
+    ${field === "user" && holds.length > 0 && html`<${OwnSeats} user=${name} />`}
     ${offline.length > 0 && html`<p>${who} has ${count(seatsOf(offline), "seat")} offline: ${byFeature(offline)}.</p>`}
     ${booked.length > 0 && html`<p>${who} has booked seats for job ${listed(booked.map((one) => one.id))}.</p>`}
   </div>`;

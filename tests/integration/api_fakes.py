@@ -36,6 +36,7 @@ from licraft.monitoring.license_preview import LicensePreview
 from licraft.monitoring.notices import NoticeList
 from licraft.monitoring.policy_preview import PolicyPreview
 from licraft.monitoring.queue import QueueList
+from licraft.monitoring.releases import OwnSeat, OwnSeatList
 from licraft.monitoring.reload import ReloadReport
 from licraft.monitoring.rules import RuleList, RuleView
 from licraft.monitoring.use_sheet import Counting
@@ -160,6 +161,7 @@ class FakeLicenseServer:
         self.administrators = answering(listed=AdministratorList, add=AdministratorToken)
         self.administrators.remove = lambda _: None
         self.asks = answering(make=Ask, listed=AskList)
+        self.self_release = answering(release=OwnSeat, listed=OwnSeatList)
         self.notices = answering(listed=NoticeList, test=NoticeList)
         self.saved_settings = answering(preview=SettingChanges, take=SettingChanges)
         self.services = answering(log=ServerLog)

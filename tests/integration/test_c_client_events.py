@@ -323,6 +323,20 @@ def test_an_ask_is_told_once_as_one_line_and_hides_no_warning(pool, claims):
     assert program.next().text.startswith(f"{longest['by']} asks for the seat of cad: \U0001f3e0")
 
 
+def test_a_time_limit_is_told_as_an_ask_and_ends_the_seat(pool, claims):
+    server = pool.members[0]
+    server.plan(GRANT, granting(server, heartbeat=0.1))
+    program = claims(pool.urls)
+    assert program.take().held
+    warning = {"id": "1", "by": "The license policy", "note": "5m left", "cause": "time_limit"}
+    server.always[BEAT] = beats("renewed", ask=warning)
+    assert program.until(ASKED) == [GRANTED, ASKED]
+    assert program.text("ask") == "time limit for the seat of cad: 5m left"
+    server.always[BEAT] = beats("lost", code="time_limit")
+    assert program.until(ENDED) == [ENDED]
+    assert "reached the time limit" in program.held().text
+
+
 def test_events_that_nobody_fetches_do_not_pile_up(pool, claims):
     pool.members[0].plan(GRANT, granting(pool.members[0], idle_after=50))
     program = claims(pool.urls)

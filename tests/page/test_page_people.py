@@ -182,6 +182,19 @@ def test_a_colleague_asks_for_a_seat_and_the_holder_sees_it(look, pool):
     assert len(pool.holders("alpha", "?user=bob")) == 1
 
 
+def test_a_user_releases_an_own_seat_where_the_policy_allows_it(look, pool):
+    install_policy(pool, "- self_release: cad\n  for: bob\n")
+    page = look("#/?find=bob", token=pool.client)
+    page.get_by_role("button", name=re.compile("^Release .* of cad on ws1")).click()
+    page.get_by_label("Your user name").fill("yuri")
+    press(page, "Release")
+    expect(page.get_by_role("dialog")).to_contain_text("belongs to bob, not yuri")
+    page.get_by_label("Your user name").fill("bob")
+    press(page, "Release")
+    expect(page.locator(".done")).to_contain_text("It is free once its program has been told")
+    assert "user bob (self-release)" in str(pool.get("beta", "/v1/audit"))
+
+
 # -- lists ---------------------------------------------------------------------------------
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from typing import Any
 
-from licraft.cli.common.holding import seats_of, tell_ask, tell_end
+from licraft.cli.common.holding import seats_of, tell_ask, tell_end, tell_ending
 from licraft.cli.common.messages import at_terminal, say
 from licraft.cli.common.place import say_place
 from licraft.client import Client, Seat, Seats, ca_expiry
@@ -42,13 +43,18 @@ def check_out(
     if on_waiting:
         say(f"waiting up to {shown_duration(wait_s)} for seats of {' and '.join(wanted)}")
     terms = wait_s, version, on_lost, id, grace_s, _warn
+    heard: dict[str, Any] = {
+        "on_waiting": on_waiting,
+        "on_asked": tell_ask,
+        "on_ending": tell_ending,
+    }
     try:
         if len(wanted) == 1:  # Servers of version 0.1 know only this request.
             ((feature, count),) = wanted.items()
-            seat = client.checkout(feature, count, *terms, on_waiting=on_waiting, on_asked=tell_ask)
+            seat = client.checkout(feature, count, *terms, **heard)
             held = [seat]
         else:
-            found = client.checkout_all(wanted, *terms, on_waiting=on_waiting, on_asked=tell_ask)
+            found = client.checkout_all(wanted, *terms, **heard)
             held = [found[feature] for feature in wanted]
     except ClientError as error:
         raise explained(error, client, wanted) from None

@@ -41,6 +41,12 @@ def tell_ask(seat: Seat, by: str, note: str) -> None:
     say(f"{by} asks for your {seats_of(seat)}" + (f': "{note}"' if note else ""))
 
 
+def tell_ending(seat: Seat, left_s: float) -> None:
+    """Tell people that the policy's time limit is about to end their checkout."""
+    left = f"{left_s // 60:.0f} min" if left_s >= 120 else f"{max(1, left_s):.0f} s"
+    say(f"time limit: you lose {seats_of(seat)} in {left}; save your work")
+
+
 def as_json(seat: Seat | Granted) -> str:
     """The seats that are held, on one line for scripts."""
     facts = {"id": seat.id, "feature": seat.feature, "count": seat.count, "server": seat.server}

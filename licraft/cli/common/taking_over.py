@@ -10,7 +10,7 @@ import msgspec
 
 from licraft.cli.common.attendant import WATCHED
 from licraft.cli.common.first_request import Reply
-from licraft.cli.common.holding import tell_ask
+from licraft.cli.common.holding import tell_ask, tell_ending
 from licraft.cli.common.options import PoolOptions
 from licraft.client import AsyncClient, Client, Seat, Seats
 from licraft.client.answers import understand
@@ -72,7 +72,11 @@ def take_over(
         own._routes.adopt(granted.servers, reply.url)
         own._routes.prefer(reply.url)
         seat = Seat(client, own._keep(hold, anew, repeated=False))
-        heard: Functions = {"on_lost": lambda _: on_lost(), "on_asked": tell_ask}
+        heard: Functions = {
+            "on_lost": lambda _: on_lost(),
+            "on_asked": tell_ask,
+            "on_ending": tell_ending,
+        }
         seat._listen(client._listening, own._tell, heard)
         return seat
 

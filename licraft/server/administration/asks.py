@@ -109,7 +109,7 @@ class Asks:
     def _with_asks(self, answered: HeartbeatsResult) -> HeartbeatsResult:
         answer = answered[1]
         for result in answer.results if isinstance(answer, HeartbeatAnswer) else ():
-            if result.ttl is not None and result.id in self._asks:
+            if result.ttl is not None and result.ask is None and result.id in self._asks:
                 _, ask = self._asks[result.id]
                 result.ask = AskNote(ask.id, ask.by, ask.note)
         return answered

@@ -159,6 +159,7 @@ class Changes:
             return Problem(400, Code.INVALID_REQUEST, str(fault), field="text")
         seats = {name: each.entitled for name, each in self._here.state.table.features.items()}
         found = await asyncio.to_thread(lambda: [str(doubt) for doubt in doubts(policy, seats)])
+        found += map(str, self._rules.unsupported(policy))
         if found and not request.anyway:
             more = f", and {len(found) - 1} more such lines" if len(found) > 1 else ""
             detail = f"{found[0]}{more}; `anyway` installs it all the same"
@@ -355,9 +356,8 @@ class Changes:
         known = self._grants.record.get(id) or await self._reports.find(
             self._here.state.servers, id
         )
-        outcome = await self.commit(RemoveAuthorization(id, _holder(known)))
-        if isinstance(outcome, Problem):
-            return outcome
+        if (refusal := await self.audit_revocation(id, known)) is not None:
+            return refusal
         # A checkout that is moving is at no server for a moment.
         deadline_s = asyncio.get_running_loop().time() + _MOVE_S
         while not self._grants.revoke(id):
@@ -368,6 +368,13 @@ class Changes:
                 return _not_revoked(id, silent)
             await asyncio.sleep(_PAUSE_S)
         return None
+
+    async def audit_revocation(
+        self, id: str, known: Checkout | ReportedCheckout | None
+    ) -> Problem | None:
+        """Write a revocation into the audit log; None when that is done."""
+        outcome = await self.commit(RemoveAuthorization(id, _holder(known)))
+        return outcome if isinstance(outcome, Problem) else None
 
     async def write_off(self, id: str) -> Problem | None:
         """Free seats that are offline, though somebody may use them until their time is over."""

@@ -97,7 +97,7 @@ def of_write_offs(state: PoolState) -> Iterator[Concern]:
 def of_policy(rules: AccessRules) -> Iterator[Concern]:
     """A policy with lines that have no effect, or are ambiguous."""
     policy = rules.policy
-    if found := [*policy.faults, *policy.unclear]:
+    if found := [*rules.unsupported(policy), *policy.faults, *policy.unclear]:
         first, more = found[0], len(found) - 1
         text = f"policy {policy.number}, {first}" + (f", and {more} more" if more else "")
         yield alert(

@@ -16,7 +16,8 @@ from licraft.core.outcomes import Code
 from licraft.core.policy import NO_POLICY
 from licraft.core.product_version import covers
 from licraft.errors import TextError
-from licraft.policies.policy import Demand, Policy, read_policy
+from licraft.policies.doubts import unsupported
+from licraft.policies.policy import Demand, Fault, Policy, read_policy
 from licraft.policies.rule import USUAL_PLACE, Rule
 from licraft.policies.times import moment
 from licraft.policies.who import Person
@@ -141,6 +142,12 @@ class AccessRules:
         self._period_s = 60 if policy.timed else _DAY_S
         self._decide_anew()
 
+    def unsupported(self, policy: Policy) -> list[Fault]:
+        """The rules of a policy that servers of an earlier release ignore."""
+        servers = self._replicated.state.servers
+        versions = {name: server.knows for name, server in servers.items() if server.incarnation}
+        return list(unsupported(policy, versions))
+
     def refusal(
         self, feature: str, client: ClientInfo | None, at_s: int | None = None
     ) -> Problem | None:
@@ -165,12 +172,15 @@ class AccessRules:
     def _now(self) -> datetime:
         return moment(self._replicated.state.time_s)
 
-    def rule(self, verb: str, feature: str, client: ClientInfo | None) -> Rule | None:
-        """The first rule with a verb such as `idle` that fits a client now."""
+    def rule(
+        self, verb: str, feature: str, client: ClientInfo | None, at_s: float | None = None
+    ) -> Rule | None:
+        """The first rule with a verb such as `idle` that fits a client now, or at `at_s`."""
         policy = self.policy
         if verb not in policy.verbs:
             return None
-        return policy.first(verb, feature, _person(feature, client), self._now())
+        at = self._now() if at_s is None else moment(int(at_s))
+        return policy.first(verb, feature, _person(feature, client), at)
 
     def place(self, feature: str, client: ClientInfo | None) -> int:
         """A client's place in the queue: a lower one is served first."""

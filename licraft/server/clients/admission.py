@@ -19,7 +19,7 @@ from licraft.server.clients.ways import PLAIN, TAKES, Does, Way
 from licraft.server.log.replicated_state import ReplicatedState
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.owners import held, same_request
-from licraft.server.seats.token_fields import ClientFields, Details, details_of
+from licraft.server.seats.token_fields import ClientFields, Details, Term, details_of, with_term
 from licraft.wire import CheckoutRequest, Problem
 
 
@@ -116,11 +116,17 @@ class Admission:
             return None
         return old
 
-    def details(self, request: CheckoutRequest) -> Details:
-        """The details of a request that its token keeps; empty where no later rule needs them."""
+    def details(self, request: CheckoutRequest, term: Term | None = None) -> Details:
+        """The details of a request that its token keeps; empty where no later rule needs them.
+
+        It keeps the `term` of a checkout whose place it takes.
+        """
         seats = self._replicated.state.table.features[request.feature]
         is_plain = len(seats.versions) < 2 and self._uses.is_plain(request.feature)
-        return () if is_plain else details_of(request)
+        if is_plain:
+            return ()
+        term = term or self._uses.time_limits.term(request.feature, request.client)
+        return with_term(details_of(request), term)
 
     def denial(self, code: Code, request: CheckoutRequest) -> Problem:
         """Say why a request gets no seats that is not refused."""

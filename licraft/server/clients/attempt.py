@@ -12,7 +12,7 @@ from licraft.server.clients.ways import Does
 from licraft.server.seats.feature_queue import SEARCH_S
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.offers import Offer
-from licraft.server.seats.token_fields import ClientFields, Details
+from licraft.server.seats.token_fields import ClientFields, Details, Term
 from licraft.server.seats.waiters import Timeouts, Waiter
 from licraft.wire import SLICE_S, CheckoutRequest, Problem
 
@@ -39,6 +39,8 @@ class Wish:
     instead_of: str = ""
     shares: bool = True
     returns: bool = False
+    term: Term | None = None
+    """The term of the checkout whose place it takes."""
 
     @property
     def is_failover(self) -> bool:

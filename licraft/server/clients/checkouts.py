@@ -15,12 +15,14 @@ from msgspec import UNSET
 from licraft.core.kept import is_step
 from licraft.core.outcomes import Code
 from licraft.monitoring.client_names import shown_info
+from licraft.pool_bodies import TIME_LIMIT
 from licraft.server.clients.admission import Admission
 from licraft.server.clients.answers import Answers
 from licraft.server.clients.attempt import Got, Wish
 from licraft.server.clients.holders import CheckinResult
 from licraft.server.clients.ids import Ids, as_sent, is_made, listed_id
 from licraft.server.clients.obtaining import Obtaining
+from licraft.server.clients.problems import feature_problem
 from licraft.server.clients.proofs import Proofs
 from licraft.server.clients.uses import Uses
 from licraft.server.clients.ways import PLAIN, Does, Way
@@ -31,7 +33,7 @@ from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.former import Fate
 from licraft.server.seats.grants import Grants
 from licraft.server.seats.owners import held
-from licraft.server.seats.token_fields import fields_of
+from licraft.server.seats.token_fields import Term, fields_of
 from licraft.wire import Authorization, CheckinRequest, CheckoutRequest, Problem
 
 CheckoutResult = tuple[int, Authorization | Problem]
@@ -96,11 +98,14 @@ class Checkouts:
             client = self._ids.named(client, instead_of)
             id = sent = grants.id_for(id, request.feature, request.count, client)
         returns = bool(instead_of) and self._has_had(request, instead_of)
+        term = self._term_of(request, instead_of) if instead_of else None
+        if isinstance(term, Problem):
+            return self._refused(request, term)
         way = self._admission.admit(request, client, sent, False, instead_of, shares, returns)
         is_plain = way is PLAIN
         if is_plain or (isinstance(way, Way) and self._takes_at_once(way)):
             queue = grants.queue(request.feature)
-            details = () if is_plain else self._admission.details(request)
+            details = () if is_plain else self._admission.details(request, term)
             granted = grants.try_grant(queue, id, request.count, client, details)
             if granted is not None:
                 self._borrower.consider(queue)
@@ -119,6 +124,7 @@ class Checkouts:
             instead_of=instead_of,
             shares=shares,
             returns=returns,
+            term=term,
         )
         return self._obtain_one(wish)
 
@@ -126,6 +132,17 @@ class Checkouts:
         """Whether a request needs nothing but unused seats, and no other server has to know."""
         must_offer = bool(way.share_group) and publishes(self._replicated.state)
         return way.does is Does.TAKES and not (way.offers or must_offer)
+
+    def _term_of(self, request: CheckoutRequest, token: str) -> Term | Problem | None:
+        """The term that a request inherits from the checkout of a token, unless it is over."""
+        fields = self._grants.mint.open(token)
+        if fields is None or fields.feature != request.feature:
+            return None
+        left_s = self._uses.time_limits.ends_in(fields)
+        if left_s is None or left_s > 0:
+            return fields.term
+        summary = "the checkout has reached its time limit: check out again"
+        return feature_problem(403, Code.LIMIT_REACHED, fields.feature, summary, cause=TIME_LIMIT)
 
     def _has_had(self, request: CheckoutRequest, token: str) -> bool:
         """Whether these are seats that a client has by this token, or has lost."""
@@ -185,6 +202,10 @@ class Checkouts:
         if state.policy.number:
             after_s = self._uses.idling.after(checkout.feature, request.client)
             answer.idle_after = UNSET if after_s is None else after_s
+            left_s = self._uses.time_limits.granted_for(checkout)
+            if left_s is not None:
+                answer.ends_in = round(max(0.0, left_s), 3)
+                answer.heartbeat = self._uses.time_limits.heartbeat_s(left_s)
         answer.server = got.server or answer.server
         return answer
 

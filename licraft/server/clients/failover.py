@@ -269,7 +269,9 @@ class Failover:
         self, fields: TokenFields, request: CheckoutRequest, returns: bool
     ) -> HeartbeatResult:
         """Get new seats for a heartbeat."""
-        wish = Wish([request], fields.client, 0.0, Reason.FAILOVER, returns=returns)
+        wish = Wish(
+            [request], fields.client, 0.0, Reason.FAILOVER, returns=returns, term=fields.term
+        )
         got = await self._obtaining.obtain_all(wish)
         if isinstance(got, list) and got[0].does is Does.SHARES:
             shared, server = got[0].checkout, got[0].server or self._server

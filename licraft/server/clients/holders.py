@@ -14,6 +14,7 @@ from typing import cast
 from licraft.core.state import PoolState
 from licraft.errors import InvariantBroken
 from licraft.server.clients.answers import Answers
+from licraft.server.clients.endings import Endings
 from licraft.server.clients.failover import Failover
 from licraft.server.clients.proofs import Proofs
 from licraft.server.clients.returns import ENDED, MOVES, Returns
@@ -54,10 +55,12 @@ class Holders:
         proofs: Proofs,
         rights: Rights,
         uses: Uses,
+        endings: Endings,
     ) -> None:
         self._server = server
         self._rights = rights
         self._uses = uses
+        self._endings = endings
         self._proofs = proofs
         self._replicated = replicated
         self._grants = grants
@@ -114,6 +117,8 @@ class Holders:
             answer.add_done_callback(lambda _: [one.cancel() for one in waiting])
             return answer
         done = cast(list[HeartbeatResult], results)
+        if self._endings.is_needed:
+            self._endings.apply(request.tokens, done)
         return 200, self._answers.heartbeats(done, request.servers_version)
 
     def checkin(self, request: CheckinRequest) -> CheckinResult | Awaitable[CheckinResult]:
@@ -164,6 +169,8 @@ class Holders:
         refusal = self._answers.refusal_to_act()
         if refusal is not None:
             return refusal.status, refusal
+        if self._endings.is_needed:
+            self._endings.apply(request.tokens, done)
         return 200, self._answers.heartbeats(done, request.servers_version)
 
     def _outcome(self, token: str, waited: asyncio.Future[HeartbeatResult]) -> HeartbeatResult:

@@ -310,7 +310,7 @@ class Obtaining:
         wish, checkout, does, id = attempt.wish, way.checkout, way.does, request.id or ""
         if does is Does.JOINS:
             return attempt.joined[request.feature]
-        details, sharing = self._admission.details(request), self._uses.sharing
+        details, sharing = self._admission.details(request, wish.term), self._uses.sharing
         if checkout is None or way.takes:
             waited_s = self._here.now() - attempt.waiter.began_s if attempt.has_waited else 0.0
             checkout = attempt.take(request, details, waited_s)

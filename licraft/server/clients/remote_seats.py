@@ -31,7 +31,7 @@ from licraft.server.seats.moves import Moves
 from licraft.server.seats.offers import Offer
 from licraft.server.seats.owners import held
 from licraft.server.seats.record_lines import Held
-from licraft.server.seats.token_fields import ClientFields, details_of
+from licraft.server.seats.token_fields import ClientFields, Term, details_of, with_term
 from licraft.server.seats.tokens import fields_in
 from licraft.wire import (
     CheckoutRequest,
@@ -62,6 +62,7 @@ class _Join(msgspec.Struct, tag="join", array_like=True):
     details: tuple[str, str, str | None]
     names: dict[str, str]
     dry_run: bool = False
+    term: Term | None = None
 
 
 class _Renew(msgspec.Struct, tag="renew", array_like=True):
@@ -131,7 +132,7 @@ class RemoteSeats:
         """
         until_s = self._here.now() + _PENDING_S
         for offer in offers:
-            join = self._join_of(offer.group, request, attempt.wish.client)
+            join = self._join_of(offer.group, request, attempt.wish.client, attempt.wish.term)
             reply = await self._ask(offer.server, join)
             while reply.pending and self._here.now() < until_s:
                 await asyncio.sleep(_AGAIN_S)
@@ -165,9 +166,13 @@ class RemoteSeats:
         if tokens:
             self._returns.pass_on({token: fields_in(token) for token in tokens}, set())
 
-    def _join_of(self, group: str, request: CheckoutRequest, client: ClientFields) -> _Join:
+    def _join_of(
+        self, group: str, request: CheckoutRequest, client: ClientFields, term: Term | None = None
+    ) -> _Join:
         names = self._uses.sharing.names(request.feature, request.client)
-        return _Join(group, request.feature, request.count, client, details_of(request), names)
+        term = term or self._uses.time_limits.term(request.feature, request.client)
+        details = details_of(request)
+        return _Join(group, request.feature, request.count, client, details, names, term=term)
 
     # -- heartbeats -------------------------------------------------------------------------
 
@@ -189,7 +194,7 @@ class RemoteSeats:
         sharing, fields = self._uses.sharing, fields_in(token)
         request = CheckoutRequest(checkout.feature, checkout.count, client=sharing.info(fields))
         for offer in sharing.preferred(checkout):
-            join = self._join_of(offer.group, request, fields.client)
+            join = self._join_of(offer.group, request, fields.client, fields.term)
             shared = (await self._ask(offer.server, join)).shared
             if shared is not None:
                 sharing.retire(checkout.id)
@@ -230,7 +235,8 @@ class RemoteSeats:
         if seat is not None and join.dry_run:
             return _Reply(shared=Held(seat.id, feature, seat.count, "", seat.granted_at_s))
         if seat is not None:
-            return _Reply(shared=sharing.join(seat, join.client, join.details))
+            details = with_term(join.details, join.term)
+            return _Reply(shared=sharing.join(seat, join.client, details))
         lingering = self._uses.lingering.find(feature, join.count, join.client)
         if lingering is not None:
             return _Reply(

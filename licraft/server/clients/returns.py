@@ -66,6 +66,13 @@ class Returns:
                 return
         self._grants.checkin(checkout.id)
 
+    def revoke(self, checkout: Checkout, token: str) -> bool:
+        """Take a checkout from the program with a token; False if others still use it."""
+        if self._uses.sharing.leave(checkout, token):
+            self._leave(checkout, token)
+            return False
+        return self._grants.revoke(checkout.id)
+
     def _leave(self, a: Checkout, token: str) -> None:
         """Have a token mean nothing any more, while other programs use its checkout."""
         grants = self._grants
@@ -74,7 +81,7 @@ class Returns:
             name, details = self._here.name, fields_in(token).details
             nobodys = grants.mint.seal(a.id, a.feature, a.count, name, 0, a.client, details)
             grants.record.remove(a.id)
-            grants.readmit(a.feature, a.id, a.count, a.client, nobodys)
+            grants.readmit(a.feature, a.id, a.count, a.client, nobodys, a.granted_at_s)
 
     def end_here(self, token: str, fields: TokenFields) -> str:
         """End the checkout of a token that it has got another one for, if this server has it."""

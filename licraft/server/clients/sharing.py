@@ -101,6 +101,10 @@ class Sharing:
         kinds = self._kinds(feature) if self.shares(feature) else []
         return [kind for kind in kinds if kind in SHARED_BY and not getattr(client, kind, "")]
 
+    def spans_users(self, feature: str) -> bool:
+        """Whether programs of different users may share a seat of a feature."""
+        return self.shares(feature) and "user" not in self._kinds(feature)
+
     def group(self, feature: str, count: int, names: Names) -> str:
         """The group of programs with these names; others with similar ones may be in it, too."""
         user, host = common_part(names.get("user", ""), names.get("host", ""))

@@ -13,7 +13,7 @@ from licraft.core.events import Moved
 from licraft.core.kept import is_step
 from licraft.core.record import Checkout
 from licraft.monitoring.events import LINGERING
-from licraft.server.clients import idling, lingering, sharing
+from licraft.server.clients import idling, lingering, sharing, time_limits
 from licraft.server.clients.access_rules import AccessRules
 from licraft.server.license.license_keeper import LicenseKeeper
 from licraft.server.log.here import Here
@@ -22,7 +22,7 @@ from licraft.server.seats.offers import Offers
 from licraft.server.seats.owners import held
 from licraft.wire import CheckoutRequest
 
-_VERBS = frozenset(("idle", "linger"))
+_VERBS = frozenset(("idle", "linger", time_limits.VERB))
 _OPTIONS = frozenset((idling.OPTION, lingering.OPTION, sharing.OPTION))
 _SCANNED = 500
 """How many checkouts each tick looks at, to find shared ones after a restart."""
@@ -43,6 +43,7 @@ class Uses:
         self.sharing = sharing.Sharing(server, grants, keeper, offers, clock)
         self.lingering = lingering.Lingering(grants, rules, keeper, offers, clock)
         self.idling = idling.Idling(grants, rules, keeper, self.sharing)
+        self.time_limits = time_limits.TimeLimits(here.replicated, rules, clock)
         self._terms, self._policy = keeper.terms, rules.current
         self._special: frozenset[str] = frozenset()
         self._ruled = False

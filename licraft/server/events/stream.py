@@ -56,6 +56,7 @@ class _Noted(msgspec.Struct, gc=False):
     at_s: float
     checkout: Checkout
     seconds: float
+    reason: str = ""
 
 
 class Events:
@@ -107,6 +108,11 @@ class Events:
         now = self._clock.wall()
         self.untold["-" + checkout.id] = _Noted(kind, now, checkout, now - checkout.granted_at_s)
 
+    def explain(self, id: str, reason: str) -> None:
+        """Add the reason to the event of a checkout that has just ended."""
+        if isinstance(noted := self.untold.get("-" + id), _Noted):
+            noted.reason = reason
+
     def tell(
         self,
         kind: EventKind,
@@ -156,7 +162,8 @@ class Events:
                 noted = _Noted(EventKind.GRANTED, noted.granted_at_s, noted, 0.0)
             checkout = noted.checkout
             about = checkout.feature, checkout.count, checkout.id, shown(checkout.client)
-            self._make(noted.kind, noted.at_s, "", *about, "", "", "", _seconds(noted.seconds))
+            more = noted.reason, "", "", _seconds(noted.seconds)
+            self._make(noted.kind, noted.at_s, "", *about, *more)
         if not oldest:
             oldest.clear()  # Where very many lay, Python would go on to look for their places.
             if self._before:

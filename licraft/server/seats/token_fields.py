@@ -11,8 +11,21 @@ ClientFields = tuple[str, str, str, int, str]
 
 NOBODY: ClientFields = ("", "", "", 0, "")
 
-Details = tuple[()] | tuple[str, str, str | None]
-"""A client's project, its display, and the version that it needs; empty where no rule asks."""
+
+class Term(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """When a checkout started, by the wall clock, and its time limit under a policy; 0 for none."""
+
+    since_s: float
+    policy: int
+    time_s: float = 0.0
+    warn_s: float = 0.0
+
+
+Details = tuple[()] | tuple[str, str, str | None] | tuple[str, str, str | None, Term]
+"""A client's project, its display, the version that it needs, and the term of its checkout.
+
+They are left out where no rule asks for them.
+"""
 
 
 def fields_of(info: ClientInfo | None) -> ClientFields:
@@ -24,6 +37,11 @@ def details_of(request: CheckoutRequest) -> tuple[str, str, str | None]:
     """The details of a request."""
     who = request.client or ClientInfo()
     return who.project or "", who.display or "", request.version or None
+
+
+def with_term(details: tuple[str, str, str | None], term: Term | None) -> Details:
+    """Add the term of a checkout to its details, if it has one."""
+    return details if term is None else (*details, term)
 
 
 class TokenFields(msgspec.Struct, array_like=True, gc=False):
@@ -43,6 +61,7 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     display: str = ""
     needs: str | None = ""
     """The version that the program needs, or None; empty if that is not known."""
+    term: Term | None = None
 
     @property
     def info(self) -> ClientInfo:
@@ -52,4 +71,5 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     @property
     def details(self) -> Details:
         """The fields after `client`."""
-        return () if self.needs == "" else (self.project, self.display, self.needs)
+        details = self.project, self.display, self.needs
+        return () if self.needs == "" else with_term(details, self.term)

@@ -122,6 +122,10 @@ def test_to_allow_somebody_locks_out_nobody():
         ("deny: cad\n  for: no", "put quotes around names"),
         ("deny: cad\n  to: ann", "unknown key `to`"),
         ("deny: cad\n  for: ','", "nobody is named"),
+        ("max_time: cad\n  for: ann\n  warn: 1h", "max_time: expected `time:`"),
+        ("max_time: cad\n  for: ann\n  time: 1h\n  warn: 1h", "less than `time`"),
+        ("max_time: cad\n  for: ann\n  time: 1h\n  warn: soon", "warn: expected"),
+        ("self_release: cad\n  for: ann\n  time: 1h", "unknown key `time`"),
         ("just words", "expected one of `allow:`"),
     ],
 )

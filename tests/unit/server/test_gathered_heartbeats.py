@@ -40,13 +40,14 @@ class Bench:
             "grants": grants,
             "answers": answers,
             "uses": SimpleNamespace(sharing=SimpleNamespace(users={})),
+            "endings": SimpleNamespace(is_needed=False),
             "failover": SimpleNamespace(heartbeat=self._heartbeat),
         }
         rest = dict.fromkeys(("server", "returns", "proofs", "rights"))
         self.calls = Holders(**parts | rest)
 
     def _heartbeat(
-        self, token: str, confirm: object
+        self, token: str, confirm: object, idle_s: float
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         fate = self.fates[token]
         return fate if isinstance(fate, HeartbeatResult) else self._noting(token, fate)

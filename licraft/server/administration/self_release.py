@@ -1,0 +1,146 @@
+"""Lets users release their own checkouts, where the policy allows it (`self_release`).
+
+A release is a revocation in the audit log, under the name that the user gave. Unlike an
+administrator's, it frees the seats only when their holder knows (see `released_seats`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from math import ceil
+
+from licraft.core.kept import Kept, KeptFor, is_step, job_of
+from licraft.core.outcomes import Code
+from licraft.monitoring.client_names import shown
+from licraft.monitoring.releases import OwnSeat, OwnSeatList, ReleaseRequest
+from licraft.people import bare, same_user
+from licraft.policies.rule import VERBS_SINCE
+from licraft.server.administration.changes import Changes
+from licraft.server.clients.access_rules import CALLER, AccessRules
+from licraft.server.clients.endings import SELF_RELEASE, Endings
+from licraft.server.clients.sharing import Sharing
+from licraft.server.log.here import Here
+from licraft.server.log.requester import REQUESTER, Requester
+from licraft.server.seats.questions import ReportedCheckout, Search
+from licraft.server.seats.reports import Reports
+from licraft.wire import Problem
+
+PER_ADDRESS = 100
+"""How many releases from one address may be pending: each adds a record to the audit log."""
+_LISTED = 1000
+
+
+class SelfRelease:
+    """The requests of users to one server about their own seats."""
+
+    def __init__(
+        self,
+        here: Here,
+        reports: Reports,
+        rules: AccessRules,
+        sharing: Sharing,
+        endings: Endings,
+        changes: Changes,
+    ) -> None:
+        self._here = here
+        self._reports = reports
+        self._rules = rules
+        self._sharing = sharing
+        self._released = endings.released
+        self._changes = changes
+        self._callers: deque[tuple[float, str]] = deque()
+        """Until when each release that was accepted here counts, and its address."""
+
+    async def listed(self, user: str, feature: str) -> OwnSeatList | Problem:
+        """List a user's checkouts and offline seats; an empty feature stands for all."""
+        if not user:
+            return Problem(400, Code.INVALID_REQUEST, "name the user", field="user")
+        await self._rules.up_to_date()
+        state = self._here.state
+        searches = [Search(name, feature, bare(user), limit=_LISTED) for name in state.servers]
+        listings = await asyncio.gather(*map(self._reports.listing, searches))
+        held = {each.id: each for listing in listings for each in listing.checkouts}
+        seats = [self._view(each) for each in held.values()]
+        seats += [
+            OwnSeat(id, kept.feature, kept.count, shown(kept.client), _offline(kept), False)
+            for id, kept in state.kept.items()
+            if kept.purpose is KeptFor.OFFLINE
+            and feature in ("", kept.feature)
+            and same_user(user, kept.client[1])
+        ]
+        return OwnSeatList([each for each in seats if same_user(user, each.client.user)])
+
+    async def release(self, request: ReleaseRequest) -> OwnSeat | Problem:
+        """Release a checkout at any server; a repeated request changes nothing."""
+        await self._rules.up_to_date()
+        id, state = request.checkout, self._here.state
+        kept = state.kept.get(id)
+        if kept is not None and kept.purpose is KeptFor.OFFLINE:
+            return Problem(409, Code.INVALID_REQUEST, _offline(kept), cause="offline")
+        held = await self._reports.find(state.servers, id)
+        if held is None:
+            detail = f"no checkout {id} in this pool: it may have ended"
+            return Problem(404, Code.NOT_FOUND, detail, field="checkout")
+        holder = shown(held.client).user
+        if not (holder and same_user(request.user, holder)):
+            detail = f"this checkout belongs to {holder or 'an unnamed user'}, not {request.user}"
+            return Problem(403, Code.EXCLUDED, detail, cause="other_user")
+        if self._released.has(id, held.granted_at_s):
+            return self._view(held)
+        refusal = self._refusal(held) or self._count_caller() or await self._audit(request, held)
+        if refusal is not None:
+            return refusal
+        await self._released.release(id, held.granted_at_s)
+        return self._view(held)
+
+    def _view(self, held: ReportedCheckout) -> OwnSeat:
+        refusal, releasing = self._refusal(held), self._released.has(held.id, held.granted_at_s)
+        why = refusal.detail if refusal is not None and not releasing else ""
+        return OwnSeat(held.id, held.feature, held.count, shown(held.client), why, releasing)
+
+    def _refusal(self, held: ReportedCheckout) -> Problem | None:
+        """Why the user of a checkout may not release it."""
+        feature, client = held.feature, shown(held.client)
+        if self._rules.rule(SELF_RELEASE, feature, client) is None:
+            detail = (
+                f"the policy has no `{SELF_RELEASE}` rule for this seat of {feature}:"
+                " close its program, or ask an administrator to revoke it"
+            )
+            return Problem(403, Code.EXCLUDED, detail, cause="no_rule")
+        if self._here.state.version < VERBS_SINCE[SELF_RELEASE]:
+            cause, detail = "old_servers", "seats can be released once all servers are upgraded"
+        elif is_step(held.id):
+            cause = "booked"
+            detail = f"this seat is booked for job {job_of(held.id)}: end the job to free it"
+        elif self._sharing.spans_users(feature):
+            cause = "shared"
+            detail = f"other users may share this seat of {feature}: close your program instead"
+        else:
+            return None
+        return Problem(409, Code.INVALID_REQUEST, detail, cause=cause)
+
+    def _count_caller(self) -> Problem | None:
+        """Count one more release for the caller's address, unless it has too many."""
+        now, address = self._here.now(), CALLER.get()
+        while self._callers and self._callers[0][0] <= now:
+            self._callers.popleft()
+        own = [until_s for until_s, each in self._callers if each == address]
+        if len(own) >= PER_ADDRESS:
+            left_s = ceil(own[0] - now)
+            detail = f"this machine has just released {PER_ADDRESS} checkouts: retry in {left_s} s"
+            return Problem(409, Code.INVALID_REQUEST, detail, retry_after=left_s, cause="too_many")
+        self._callers.append((now + self._released.pending_s, address))
+        return None
+
+    async def _audit(self, request: ReleaseRequest, held: ReportedCheckout) -> Problem | None:
+        before = REQUESTER.set(Requester(f"user {request.user} (self-release)", CALLER.get()))
+        try:
+            return await self._changes.audit_revocation(held.id, held)
+        finally:
+            REQUESTER.reset(before)
+
+
+def _offline(kept: Kept) -> str:
+    host = shown(kept.client).host or "its machine"
+    return f"no server can take an offline seat back: run `licraft offline return` on {host}"

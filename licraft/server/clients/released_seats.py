@@ -1,0 +1,127 @@
+"""The checkouts that their users have released from elsewhere, until their holders know.
+
+A released checkout stays on record, and its seats in use, until its holder is told at a heartbeat
+or its ttl has passed. So the holder and its successor never use one seat at the same time. Every
+server is told of a release, because the next heartbeat may arrive at any of them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+import msgspec
+
+from licraft.core.record import Checkout
+from licraft.errors import PeerUnreachable
+from licraft.machine.tasks import log_failure
+from licraft.monitoring.events import LINGERING, EventKind
+from licraft.server.clients.sharing import Sharing
+from licraft.server.events.stream import Events, Told
+from licraft.server.log.here import Here
+from licraft.server.seats.grants import Grants
+
+QUESTION = b"release:"
+"""Tells another server of a `_Release`. Servers know this since version 4."""
+_ANSWER_S = 1.0
+_TTLS = 3
+"""For how many ttls a release is pending: a restart gives a silent checkout a new one."""
+
+
+class _Release(msgspec.Struct, array_like=True):
+    """A released checkout. A later one may have the same id, but not the same start."""
+
+    id: str
+    granted_at_s: float
+
+
+_decode = msgspec.msgpack.Decoder(_Release).decode
+
+
+class ReleasedSeats:
+    """The pending releases of the whole pool, as one server knows them."""
+
+    def __init__(self, here: Here, grants: Grants, sharing: Sharing, events: Events) -> None:
+        self._here = here
+        self._grants = grants
+        self._sharing = sharing
+        self.pending: dict[str, float] = {}
+        """Until when each release is pending, by the id of its checkout."""
+        self._sending: set[asyncio.Task[None]] = set()
+        events.listeners.append(self._listen)
+
+    @property
+    def pending_s(self) -> float:
+        """For how long a release is pending."""
+        return _TTLS * self._here.state.relied_s
+
+    def has(self, id: str, granted_at_s: float) -> bool:
+        """Whether a checkout is released. This is on disk, so it holds after a restart."""
+        return self._grants.former.is_over(_note_id(id, granted_at_s))
+
+    async def release(self, id: str, granted_at_s: float) -> None:
+        """Release a checkout. Servers that do not answer soon are told in the background."""
+        release = _Release(id, granted_at_s)
+        self._note(release)
+        others = [name for name in self._here.state.servers if name != self._here.name]
+        tasks = [log_failure(asyncio.create_task(self._send(name, release))) for name in others]
+        self._sending.update(tasks)
+        for task in tasks:
+            task.add_done_callback(self._sending.discard)
+        if tasks:
+            await asyncio.wait(tasks, timeout=_ANSWER_S)
+
+    def answer(self, body: bytes) -> bytes:
+        """Note a release that another server has accepted."""
+        self._note(_decode(body.removeprefix(QUESTION)))
+        return b""
+
+    def tick(self) -> None:
+        """Keep released seats from being shared or lingering, and forget old releases."""
+        for id, until_s in list(self.pending.items()):
+            self._close_to_others(id)
+            if self._here.now() >= until_s:
+                del self.pending[id]
+
+    def close(self) -> None:
+        """Stop telling other servers."""
+        for task in self._sending:
+            task.cancel()
+
+    async def _send(self, server: str, release: _Release) -> None:
+        body = QUESTION + msgspec.msgpack.encode(release)
+        while release.id in self.pending and server in self._here.state.servers:
+            try:
+                await self._here.engine.ask(server, body, _ANSWER_S)
+                return
+            except PeerUnreachable:
+                await asyncio.sleep(_ANSWER_S)
+
+    def _note(self, release: _Release) -> None:
+        former = self._grants.former
+        self.pending[release.id] = self._here.now() + self.pending_s
+        former.over(_note_id(release.id, release.granted_at_s))
+        former.over(release.id)  # If its server is down, it is not adopted.
+        self._close_to_others(release.id)
+        former.write()
+
+    def _close_to_others(self, id: str) -> None:
+        """Let no program join a released seat. One that lingers has no holder to be told."""
+        record = self._grants.record
+        if (
+            lingering := record.get(id if id.startswith(LINGERING) else LINGERING + id)
+        ) is not None:
+            self._grants.revoke(lingering.id)
+        elif self._is_released(record.get(id)):
+            self._sharing.retire(id)
+
+    def _is_released(self, checkout: Checkout | None) -> bool:
+        return checkout is not None and self.has(checkout.id, checkout.granted_at_s)
+
+    def _listen(self, told: Told) -> None:
+        """Keep a released checkout that has expired from coming back by its token."""
+        if told.event.kind is EventKind.EXPIRED and told.event.checkout in self.pending:
+            self._grants.former.over(told.event.checkout)
+
+
+def _note_id(id: str, granted_at_s: float) -> str:
+    return f"released {id} {granted_at_s!r}"

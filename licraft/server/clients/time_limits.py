@@ -1,0 +1,141 @@
+"""Limits how long one checkout may last (`max_time`), and warns its holder beforehand.
+
+The start and the limit are sealed into the token as a `Term`, so they survive anything that the
+token does: fail-over, a restart, and new seats for a lost checkout. Each program of a shared seat
+has its own token, and so its own time. Steps of bookings are exempt: the booking has an end.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from licraft.clock import Clock
+from licraft.core.kept import is_step
+from licraft.core.record import Checkout
+from licraft.pool_bodies import TIME_LIMIT, AskNote
+from licraft.server.clients.access_rules import AccessRules
+from licraft.server.log.replicated_state import ReplicatedState
+from licraft.server.seats.token_fields import Term, TokenFields
+from licraft.server.seats.tokens import fields_in
+from licraft.values import shown_duration
+from licraft.wire import ClientInfo
+
+VERB = "max_time"
+_SENDER = "The license policy"
+_REPEATS = 3
+"""How many heartbeats carry the warning. After them, a colleague's ask has room again."""
+_FORGET_EACH_S = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class TimeLeft:
+    """The seconds until a checkout ends, and the warning for its holder if that is due."""
+
+    seconds: float
+    warning: AskNote | None = None
+
+
+@dataclass(slots=True)
+class _Warned:
+    """When a checkout ends whose holder is warned, and how many heartbeats have said so."""
+
+    ends_s: float
+    times: int = 0
+
+
+class TimeLimits:
+    """The time limits of one server's checkouts. Times are by the wall clock."""
+
+    def __init__(self, replicated: ReplicatedState, rules: AccessRules, clock: Clock) -> None:
+        self._replicated = replicated
+        self._rules = rules
+        self._clock = clock
+        self._warned: dict[tuple[str, str, float, float], _Warned] = {}
+        self._forget_s = 0.0
+        self._policy = rules.current
+        self._about = self._policy.by_feature(VERB).about
+
+    def term(self, feature: str, client: ClientInfo | None) -> Term | None:
+        """The term of a checkout that starts now; None if no rule is about the feature."""
+        return self._decide(feature, client, self._clock.wall()) if self.covers(feature) else None
+
+    def ends_in(self, fields: TokenFields) -> float | None:
+        """Seconds until the limit of a token is reached, by its own term; None without a limit."""
+        if fields.term is None or not self.covers(fields.feature):
+            return None
+        term = self._current(fields, fields.term.since_s)
+        is_binding = _was_announced(term, fields.term)
+        return term.since_s + term.time_s - self._clock.wall() if is_binding else None
+
+    def granted_for(self, checkout: Checkout) -> float | None:
+        """Seconds for which a checkout may last that was just granted; None without a limit."""
+        return self.ends_in(fields_in(checkout.token)) if self.covers(checkout.feature) else None
+
+    def heartbeat_s(self, time_s: float) -> float:
+        """The heartbeat interval for a checkout that lasts so long; clients accept ttl / 20."""
+        ttl_s = self._replicated.state.ttl_s
+        return min(ttl_s / 3, max(time_s / 4, ttl_s / 20))
+
+    def check(self, checkout: Checkout, token: str) -> TimeLeft | None:
+        """The time that is left at a program's heartbeat; None without a limit."""
+        if not self.covers(checkout.feature) or is_step(checkout.id):
+            return None
+        fields, now = fields_in(token), self._clock.wall()
+        term = self._current(fields, fields.term.since_s if fields.term else checkout.granted_at_s)
+        if not term.time_s:
+            return None
+        ends_s = term.since_s + term.time_s
+        if ends_s - now > term.warn_s + self.heartbeat_s(term.time_s):
+            return TimeLeft(ends_s - now)
+        key = checkout.id, fields.client[0], term.since_s, term.time_s
+        warned = self._warned.get(key)
+        if warned is None:
+            # A new or very short limit may have passed before any heartbeat could warn of it.
+            is_short = term.time_s <= self._replicated.state.ttl_s / 2
+            if is_short or not _was_announced(term, fields.term):
+                ends_s = max(ends_s, now + term.warn_s)
+            warned = self._warned[key] = _Warned(ends_s)
+        warned.times += 1
+        left_s = warned.ends_s - now
+        if warned.times > _REPEATS or left_s <= 0:
+            return TimeLeft(left_s)
+        note = (
+            f"a checkout may last {shown_duration(term.time_s)}, and this one ends in"
+            f" {shown_duration(_rounded(left_s))}; save your work"
+        )
+        id = f"{TIME_LIMIT}.{term.since_s + term.time_s:.0f}"
+        return TimeLeft(left_s, AskNote(id, _SENDER, note, TIME_LIMIT))
+
+    def tick(self) -> None:
+        """Forget the warnings of checkouts that have ended."""
+        if self._warned and self._clock.now() >= self._forget_s:
+            self._forget_s = self._clock.now() + _FORGET_EACH_S
+            over_s = self._clock.wall() - 2 * self._replicated.state.relied_s
+            self._warned = {key: it for key, it in self._warned.items() if it.ends_s > over_s}
+
+    def covers(self, feature: str) -> bool:
+        """Whether any `max_time` rule is about a feature."""
+        if self._policy is not self._rules.current:
+            self._policy = self._rules.current
+            self._about = self._policy.by_feature(VERB).about
+        return bool(self._about(feature))
+
+    def _current(self, fields: TokenFields, since_s: float) -> Term:
+        """A token's term under the installed policy."""
+        if fields.term is not None and fields.term.policy == self._rules.current.number:
+            return fields.term
+        return self._decide(fields.feature, fields.info, since_s)
+
+    def _decide(self, feature: str, client: ClientInfo | None, since_s: float) -> Term:
+        rule, number = self._rules.rule(VERB, feature, client, since_s), self._rules.current.number
+        return Term(since_s, number, rule.time_s, rule.warn_s) if rule else Term(since_s, number)
+
+
+def _was_announced(term: Term, granted: Term | None) -> bool:
+    """Whether a limit is no shorter than the one with which the checkout was granted."""
+    return granted is not None and 0 < granted.time_s <= term.time_s
+
+
+def _rounded(seconds: float) -> int:
+    """Whole seconds, or whole minutes where there are several."""
+    return int(seconds // 60 * 60) if seconds >= 120 else max(1, int(seconds))

@@ -1,0 +1,53 @@
+"""Chooses how heartbeats are answered, so that they pay for special cases only while these last."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+
+from licraft.server.administration.asks import Asks, Heartbeat
+from licraft.server.clients.holders import HeartbeatsResult, Holders
+from licraft.server.draining import Draining
+from licraft.server.license.license_keeper import LicenseKeeper
+from licraft.server.log.server_lease import ServerLease
+from licraft.server.seats.grants import Grants
+from licraft.wire import HeartbeatRequest
+
+_Result = HeartbeatsResult | Awaitable[HeartbeatsResult]
+
+
+class HeartbeatChooser:
+    """Wraps heartbeats while the server drains, a feature has expired, or a holder is asked."""
+
+    def __init__(
+        self,
+        lease: ServerLease,
+        grants: Grants,
+        keeper: LicenseKeeper,
+        holders: Holders,
+        draining: Draining,
+        asks: Asks,
+    ) -> None:
+        self._lease = lease
+        self._grants = grants
+        self._keeper = keeper
+        self._holders = holders
+        self._draining = draining
+        self._asks = asks
+
+    def choose(self) -> Heartbeat:
+        """Return the function that answers heartbeats until the next tick."""
+        if self._lease.draining:
+            return self._asks.telling(self._while_draining)
+        if self._keeper.expiry.any_ended():
+            return self._asks.telling(self._after_expiry)
+        return self._asks.telling(self._holders.heartbeat)
+
+    def _while_draining(self, request: HeartbeatRequest) -> _Result:
+        refusal = self._draining.refusal(request.tokens)
+        if refusal is not None:
+            return refusal.status, refusal
+        return self._after_expiry(request)
+
+    def _after_expiry(self, request: HeartbeatRequest) -> _Result:
+        """Renew checkouts, except those of expired features whose grace is over."""
+        return self._keeper.expiry.heartbeat(request, self._grants.mint, self._holders.heartbeat)

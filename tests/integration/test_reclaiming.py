@@ -1,0 +1,71 @@
+"""Real programs lose their seats at a time limit, or because their user has released them."""
+
+import subprocess
+import sys
+
+import pytest
+from support.processes import wait_for
+
+from licraft.client import Client
+from licraft.errors import Denied
+
+pytest_plugins = ["support.pool_fixtures"]
+POLICY = """
+number: 1
+rules:
+- max_time: sim
+  for: everyone
+  time: 2s
+  warn: 1s
+- self_release: cad
+  for: ann
+"""
+
+
+@pytest.fixture
+def pool(make_pool):
+    pool = make_pool({"cad": 2, "sim": 3}, servers=1, ttl_s=3.0, lease_s=0.75)
+    with Client(pool.urls.values(), pool.admin) as client:
+        client.install_policy(POLICY)
+    return pool
+
+
+def licraft(pool, *words):
+    variables = {"LICRAFT_SERVERS": pool.urls["alpha"], "LICRAFT_TOKEN": pool.client}
+    command, environ = [sys.executable, "-m", "licraft", *words], pool.environ | variables
+    return subprocess.run(
+        command, env=environ | {"LOGNAME": "ann"}, capture_output=True, text=True, check=False
+    )
+
+
+def test_programs_are_warned_of_their_time_limit_and_end(pool):
+    ending, asked = [], []
+    with Client(pool.urls.values(), pool.client) as client:
+        seat = client.checkout("sim", on_ending=lambda _, left_s: ending.append(left_s))
+        other = client.checkout("sim", on_asked=lambda _, by, note: asked.append(by))
+        assert seat.ends_in <= 2
+        job = licraft(pool, "exec", "sim", "--", "sleep", "60")
+        wait_for(lambda: seat.lost and other.lost, 30, "both have lost their seats")
+    assert (len(ending), asked, seat.lost_reason) == (1, ["The license policy"], "time_limit")
+    warning, loss = job.stderr.splitlines()
+    assert warning.startswith("licraft: time limit: you lose 1 seat of sim in ")
+    assert "has reached the time limit" in loss
+    assert job.returncode != 0
+
+
+def test_a_user_releases_the_seat_on_another_machine(pool):
+    with (
+        Client(pool.urls.values(), pool.client, user="ann", host="office") as office,
+        Client(pool.urls.values(), pool.client, user="ann", host="lab") as lab,
+        Client(pool.urls.values(), pool.client, user="bob") as bob,
+    ):
+        seat, other = office.checkout("cad"), lab.checkout("cad")
+        assert "licraft release cad --host office" in licraft(pool, "why", "cad").stdout
+        assert "choose with --host or --id" in licraft(pool, "release", "cad").stderr
+        with pytest.raises(Denied, match="belongs to ann, not bob"):
+            bob.release_seat(seat.id)
+        released = licraft(pool, "release", "cad", "--host", "office")
+        assert (released.returncode, released.stdout) == (0, "released 1 seat of cad on office\n")
+        assert bob.checkout("cad").valid
+        wait_for(lambda: seat.lost, 30, "its program knows")
+        assert (seat.lost_reason, other.valid) == ("released", True)

@@ -1,0 +1,200 @@
+"""A `max_time` rule ends a checkout after a warning, wherever the checkout has been meanwhile."""
+
+import pytest
+from msgspec import UNSET
+
+from licraft.bookings import BookingRequest
+from licraft.monitoring.asks import AskRequest
+from licraft.monitoring.events import EventKind
+from licraft.testing import InProcessPool
+from licraft.wire import Authorization, CheckoutRequest, ClientInfo, PolicyRequest, Problem
+
+TTL_S, BEAT_S = 12.0, 4.0
+RULE = "- max_time: cad\n  for: everyone\n  time: 60s\n  warn: 10s\n"
+
+
+@pytest.fixture(name="pool")
+def pool_fixture():
+    return InProcessPool(ttl_s=TTL_S, tick_s=0.1)
+
+
+async def install(pool, rules=RULE, number=1):
+    text = f"number: {number}\nrules:\n{rules}"
+    assert (await pool.server("alpha").install_policy(PolicyRequest(text))).number == number
+    await pool.advance(0.1)
+
+
+class Program:
+    """Holds a seat as a client does, and notes when it is warned and when it loses the seat."""
+
+    def __init__(self, pool, user="ann", feature="cad"):
+        self.pool, self.feature = pool, feature
+        self.client = ClientInfo(id=f"{user} at {pool.now()}", user=user, host="ws12")
+        self.warnings, self.lost, self.confirm = {}, None, {}
+
+    async def start(self, server="alpha", **more):
+        request = CheckoutRequest(self.feature, client=self.client, **more)
+        _, self.seat = await self.pool.checkout(server, request)
+        self.token, self.began_s = self.seat.token, self.pool.now()
+        return self
+
+    async def beat(self, server):
+        results = await self.pool.heartbeat(server, self.token, confirm=self.confirm)
+        if isinstance(results, Problem):
+            return
+        (self.last,) = results
+        self.token = self.last.token or self.token
+        if self.last.status == "confirm":
+            self.confirm = {self.last.id: self.last.down_index}
+            await self.beat(server)
+        if self.last.ask is not None:
+            self.warnings.setdefault(self.last.ask.id, self.pool.now() - self.began_s)
+        if self.last.status == "lost" and self.lost is None:
+            self.lost = self.last.code, self.pool.now() - self.began_s
+
+    def ended_on_time(self):
+        (warned_s,), (code, lost_s) = self.warnings.values(), self.lost
+        assert 60 - 10 - BEAT_S <= warned_s <= 60 - 10
+        assert code == "time_limit"
+        assert 60 <= lost_s <= 60 + BEAT_S + 1
+        return True
+
+
+async def run(seconds, programs, *servers):
+    """Send heartbeats for a while, to the servers in turn."""
+    for turn in range(round(seconds / BEAT_S)):
+        await programs[0].pool.advance(BEAT_S)
+        for program in programs:
+            if program.lost is None:
+                await program.beat(servers[turn % len(servers)])
+
+
+async def test_a_checkout_ends_after_a_warning_and_others_do_not(pool):
+    async with pool:
+        await pool.install({"cad": 2, "sim": 1})
+        await install(pool, "- max_time: cad\n  for: bob\n  time: 0\n" + RULE)
+        ann, bob = await Program(pool).start(), await Program(pool, "bob").start()
+        sim = await Program(pool, feature="sim").start()
+        assert [each.seat.ends_in for each in (ann, bob, sim)] == [60.0, UNSET, UNSET]
+        await run(68, [ann, bob, sim], "alpha")
+        assert ann.ended_on_time()
+        assert not any(each.lost or each.warnings or each.last.ends_in for each in (bob, sim))
+        await ann.beat("beta")
+        assert ann.last.code == "time_limit", "a response may be lost"
+        events = [told.event for told in pool.server("beta").events.after(0)]
+        assert [e.reason for e in events if e.kind is EventKind.REVOKED] == ["time_limit"]
+        assert (await Program(pool).start()).seat.ends_in == pytest.approx(60.0)
+
+
+@pytest.mark.parametrize("event", ["balancer", "crash", "restart", "reboot", "sleep", "replace"])
+async def test_the_time_goes_on(pool, event):
+    async with pool:
+        await pool.install({"cad": 6})
+        await install(pool)
+        ann, servers = await Program(pool).start("beta"), ["gamma"]
+        await run(12, [ann], "beta")
+        if event == "balancer":
+            servers = ["alpha", "beta", "gamma"]
+        elif event in ("crash", "restart", "reboot"):
+            pool.crash("beta")
+            if event != "crash":
+                pool.start("beta", reboot=event == "reboot")
+                servers = ["beta"]
+        else:
+            await pool.advance(2 * TTL_S)
+            assert not pool.server("beta").grants.record.in_use["cad"]
+        if event == "replace":
+            began_s = ann.began_s
+            await ann.start("gamma", instead_of=ann.token)
+            ann.began_s = began_s
+        await run(56, [ann], *servers)
+        assert ann.ended_on_time()
+
+
+async def test_an_old_token_gets_no_seats_after_the_limit(pool):
+    async with pool:
+        await pool.install({"cad": 1})
+        await install(pool)
+        ann = await Program(pool).start()
+        await pool.advance(70)
+        request = CheckoutRequest("cad", client=ann.client, instead_of=ann.token)
+        _, refusal = await pool.checkout("alpha", request)
+        assert (refusal.code, refusal.cause) == ("limit_reached", "time_limit")
+        await ann.beat("alpha")
+        assert ann.last.code == "time_limit"
+        assert isinstance((await Program(pool, "bob").start()).seat, Authorization)
+
+
+async def test_a_new_limit_warns_those_who_are_over_it_and_can_be_lifted(pool):
+    async with pool:
+        await pool.install({"cad": 2})
+        ann, bob = await Program(pool).start(), await Program(pool, "bob").start()
+        await run(64, [ann, bob], "alpha")
+        await install(pool)
+        await run(8, [ann, bob], "alpha")
+        assert ann.warnings
+        assert (ann.lost, bob.lost) == (None, None)
+        await install(pool, RULE + "  except: bob\n", 2)
+        await run(8, [ann, bob], "alpha")
+        assert (ann.lost[0], bob.lost, bob.last.ends_in) == ("time_limit", None, None)
+
+
+async def test_a_limit_shorter_than_a_heartbeat_still_warns(pool):
+    async with pool:
+        await pool.install({"cad": 1})
+        await install(pool, "- max_time: cad\n  for: everyone\n  time: 3s\n")
+        ann = await Program(pool).start()
+        assert ann.seat.heartbeat < 1
+        await run(8, [ann], "alpha")
+        assert ann.warnings
+        assert ann.lost[0] == "time_limit"
+
+
+async def test_each_program_of_a_shared_seat_has_its_own_time(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options={"share": "user"})
+        await install(pool)
+        first = await Program(pool).start("alpha")
+        await run(20, [first], "alpha")
+        second = await Program(pool).start("beta")
+        assert second.seat.id == first.seat.id
+        await run(48, [first, second], "gamma")
+        assert first.ended_on_time()
+        _, denial = await pool.checkout("alpha", CheckoutRequest("cad"))
+        assert (second.lost, denial.code) == (None, "no_seats")
+        await run(20, [second], "gamma")
+        assert second.ended_on_time()
+        await Program(pool, "bob").start()
+
+
+async def test_a_step_of_a_booking_has_no_limit(pool):
+    async with pool:
+        await pool.install({"cad": 1})
+        await install(pool, "- max_time: cad\n  for: everyone\n  time: 3s\n")
+        step = Program(pool)
+        await pool.server("alpha").book(BookingRequest("4711", {"cad": 1}, client=step.client))
+        await run(12, [await step.start(booking="4711")], "alpha")
+        assert (step.seat.ends_in, step.lost, step.warnings) == (UNSET, None, {})
+
+
+async def test_a_colleagues_ask_does_not_hide_the_warning(pool):
+    async with pool:
+        await pool.install({"cad": 1})
+        await install(pool)
+        ann = await Program(pool).start()
+        await pool.server("alpha").asks.make(AskRequest(ann.seat.id, "bob"))
+        await run(56, [ann], "alpha")
+        assert len(ann.warnings) == 2
+
+
+async def test_servers_that_ignore_the_rule_are_named(pool):
+    async with pool:
+        await pool.install({"cad": 1})
+        alpha, text = pool.server("alpha"), f"number: 1\nrules:\n{RULE}"
+        alpha.state.servers["gamma"].knows = 3
+        ignored = "line 3: servers of an earlier release ignore `max_time`: upgrade gamma"
+        assert (await alpha.install_policy(PolicyRequest(text))).detail.startswith(ignored)
+        await alpha.install_policy(PolicyRequest(text, anyway=True))
+        assert f"policy 1, {ignored}" in alpha.pool().trouble
+        alpha.state.servers["gamma"].knows = 4
+        assert not alpha.pool().trouble
