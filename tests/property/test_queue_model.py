@@ -264,6 +264,7 @@ class Run:
             assert [(row.place, row.client.pid) for row in listed] == expected, f"views\n{story}"
             for row, request in zip(listed, queue, strict=True):
                 assert row.reason in self.model.reasons(request), f"{row}\n{self.model}\n{story}"
+            assert server.feature("cad").pool_waiting == len(queue), story
         assert sum(server.feature("cad").waiting for server in servers) == len(queue), story
 
 

@@ -233,18 +233,6 @@ class PoolQueue:
             return None
 
 
-def _waiting(queue: FeatureQueue) -> list[Waiter]:
-    """The requests of a queue, without the kept place of a program that has asked again.
-
-    A request without an `id` cannot take up its place again, and gets a second one.
-    """
-    kept = {waiter for waiter in queue.overdue if waiter.decision.done()}
-    if not kept:
-        return list(queue.waiters)
-    asking = {(r.client[1:], r.count) for r in queue.waiters if not r.decision.done()}
-    return [r for r in queue.waiters if r not in kept or (r.client[1:], r.count) not in asking]
-
-
 def _row(waiter: Waiter, server: str, ahead_s: float) -> Queued:
     """A request as servers list it; the wall clock is `ahead_s` of the monotonic one."""
     standing, began_s = waiter.standing, waiter.began_s + ahead_s
@@ -254,7 +242,7 @@ def _row(waiter: Waiter, server: str, ahead_s: float) -> Queued:
     )
 
 
-def _view(one: Queued, place: int) -> QueuedView:
+def _view(one: Queued, place: int, ahead: int) -> QueuedView:
     priority, _ = parts(one.turn)
     return QueuedView(
         place,
