@@ -25,11 +25,11 @@ class Seen:
         self.clock = ManualClock()
         self.used = {name: {CAD: 0} for name in self.pool.state.servers}
         self.recent: deque[PoolEvent] = deque(maxlen=1000)
-        grants = SimpleNamespace(in_use=self.used.__getitem__, queues={})
+        grants = SimpleNamespace(in_use=self.used.__getitem__, waiting=SimpleNamespace(queues={}))
         denials = SimpleNamespace(recent=self.recent)
         replicated = SimpleNamespace(state=self.pool.state)
         kept = KeptSeats(replicated, AccessRules(replicated))
-        self.history = UseHistory(replicated, grants, denials, self.clock, kept)
+        self.history = UseHistory("alpha", replicated, grants, denials, self.clock, kept)
 
     def minutes(self, count: int, **used: int) -> None:
         """Let minutes pass, while servers have so many seats in use."""
