@@ -77,6 +77,24 @@ def test_it_holds_nothing_while_it_waits_and_ends_when_any_seat_is_lost(pool, cl
     assert in_use(client) == [0, 0]
 
 
+def test_a_request_for_several_features_is_told_its_place(client, monkeypatch):
+    monkeypatch.setattr("licraft.client.place.FIRST_S", 0.05)
+    monkeypatch.setattr("licraft.client.place.EACH_S", 0.05)
+    blocking, places = client.checkout("sim"), []
+
+    def on_waiting(place, usual_s):
+        places.append(place)
+        blocking.checkin()
+
+    with client.checkout_all({"cad": 1, "sim": 1}, wait=20, on_waiting=on_waiting):
+        assert places == [1]
+
+
+def test_a_refused_offline_period_does_not_name_a_field_of_the_request(pool, tmp_path):
+    done = pool.licraft("offline", "take", "cad", "--days", "90", LICRAFT_OFFLINE=str(tmp_path))
+    assert done.stderr.startswith("licraft: cad: offline for at most 30d")
+
+
 def test_a_job_step_takes_its_features_from_the_booking(pool, client):
     client.book("j1", {"cad": 2, "sim": 1})
     words = "exec", "cad=2", "sim", "--", "true"
