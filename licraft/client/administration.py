@@ -41,6 +41,7 @@ from licraft.monitoring.events import EventList, PoolEvent
 from licraft.monitoring.history import History
 from licraft.monitoring.license_preview import LicensePreview
 from licraft.monitoring.queue import QueueList
+from licraft.monitoring.releases import OwnSeat as OwnSeat  # For `get_type_hints`, too.
 from licraft.monitoring.reload import ReloadReport
 from licraft.monitoring.rules import RuleList
 from licraft.pool_bodies import PoolSettings, SavedUsage, Topic

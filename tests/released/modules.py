@@ -31,6 +31,7 @@ WHOLE = (
     "licraft.monitoring.history",
     "licraft.monitoring.license_preview",
     "licraft.monitoring.queue",
+    "licraft.monitoring.releases",
     "licraft.monitoring.reload",
     "licraft.monitoring.rules",
     "licraft.offline.bodies",
