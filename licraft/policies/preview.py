@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from licraft.monitoring.checkout_pages import CheckoutPager
+from licraft.monitoring.events import LINGERING
 from licraft.monitoring.policy_preview import Doubt, PolicyPreview, RuleEffect
 from licraft.people import one_machine, one_user
 from licraft.policies.doubts import doubts
@@ -27,6 +28,7 @@ def preview(
             each.feature,
             Person(each.client.user, each.client.host, app=each.client.app),
             each.count,
+            each.granted_at if _may_have_time_limit(each.id) else "",
         )
         for each in listed.checkouts
     ]
@@ -42,6 +44,11 @@ def preview(
             for rule, refused in effects(policy, holders, at)
         ],
     )
+
+
+def _may_have_time_limit(id: str) -> bool:
+    """Whether a checkout neither lingers nor is a step of a booking, whose id has an `@`."""
+    return not id.startswith(LINGERING) and "@" not in id
 
 
 def _names(holders: Sequence[Holder]) -> list[str]:
