@@ -99,7 +99,8 @@ def install(pool: PoolOptions, file: str, anyway: bool) -> None:
     """Install a policy on the whole pool (administrator).
 
     Its `number` must be greater than that of the installed one. Holders keep their seats: the
-    rules are for new checkouts. To get rid of a policy, install one with `rules: []`.
+    rules are for new checkouts, except `idle` and `max_time`. To get rid of a policy, install one
+    with `rules: []`.
 
     \b
     licraft policy install policy.yaml --token-file admin.token

@@ -16,6 +16,7 @@ class CheckoutRow(Struct, gc=False):
 
     `start` is None if the log does not have it, and so is the `end` of a checkout whose status is
     `open` or `unknown`. `seconds` is for how long the seats were held, or have been so far.
+    `reason` says why a checkout was revoked, if the log does: `time_limit` or `released`.
 
     A row of the kind `loop` stands for as many brief `checkouts`, somewhere between its `start` and
     its `end`; `seconds` is their sum.
@@ -36,6 +37,7 @@ class CheckoutRow(Struct, gc=False):
     job: str = ""
     offline_since: datetime | None = None
     checkouts: int = 1
+    reason: str = ""
 
 
 class CheckoutReport(Struct):

@@ -106,7 +106,7 @@ class CheckoutHistory:
                 grant = grants.get(id)
                 if grant is not None and self._is_simple(grant, line):
                     del grants[id]
-                    self._close(_begin(grant), line.time, _ENDS[kind])
+                    self._close(_begin(grant), line.time, _ENDS[kind], line.reason)
                 else:
                     self._collect(line)
             elif kind in _CHANGES:
@@ -224,7 +224,7 @@ class CheckoutHistory:
                 continue  # That server was cut off, and did not know that the checkout had moved.
             elif line.kind != "offline" and line.server not in current.servers:
                 current.servers.append(line.server)
-            self._close(current, line.time, status)
+            self._close(current, line.time, status, line.reason)
             current, last_end = None, line.time
         return current
 
@@ -324,7 +324,7 @@ class CheckoutHistory:
 
     # -- rows ---------------------------------------------------------------------------------
 
-    def _close(self, checkout: _Checkout, end: datetime, status: Status) -> None:
+    def _close(self, checkout: _Checkout, end: datetime, status: Status, reason: str = "") -> None:
         """List a checkout that has ended, if it was held in the period."""
         about, start = checkout.about, checkout.start
         if not self._has_names:
@@ -334,7 +334,8 @@ class CheckoutHistory:
         if end <= self._begin and (start is None or start < self._begin):
             return
         if self._begins_in_time(checkout) and self._is_wanted(about):
-            self._add_row(checkout, end, status, end)
+            row = self._add_row(checkout, end, status, end)
+            row.reason = reason if status == "revoked" else ""
 
     def _note_holder(self, line: Line) -> None:
         who = line.client or _NOBODY

@@ -16,6 +16,7 @@ from licraft.values import shown_duration
 
 _PART = 1000
 _FIELDS = CheckoutRow.__struct_fields__
+_REASONS = {"time_limit": "time limit reached", "released": "released by its user"}
 _SPARE = ("SERVERS", "APP", "DURATION", "HOST")
 
 COLUMNS: Columns[CheckoutRow] = {
@@ -35,7 +36,7 @@ COLUMNS: Columns[CheckoutRow] = {
 def print_checkout_table(rows: Sequence[CheckoutRow]) -> None:
     """Print the rows with aligned columns; a long table is plain text on a terminal too."""
     columns = dict(COLUMNS)
-    if any(row.kind != "online" for row in rows):
+    if any(row.kind != "online" or row.reason for row in rows):
         columns["NOTE"] = _note
     if len(rows) <= _PART:
         print_table(columns, rows, _SPARE)
@@ -94,6 +95,8 @@ def _duration(seconds: float) -> str:
 
 
 def _note(row: CheckoutRow) -> str:
+    if row.reason:
+        return _REASONS.get(row.reason, row.reason)
     if row.kind == "loop":
         return f"{row.checkouts:,} brief checkouts in a loop"
     if row.kind == "booked":

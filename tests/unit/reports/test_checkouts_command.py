@@ -155,6 +155,11 @@ def test_an_incomplete_history_is_one_truthful_row(log, events, expected):
     assert rows(*log(*events), *AT) == expected
 
 
+def test_the_reason_for_a_revocation_is_shown(log):
+    source = log(GRANT, event("15:00", "revoked", "a", reason="time_limit"))
+    assert run(*source).stdout.endswith("revoked  alpha    time limit reached\n")
+
+
 def test_gaps_and_the_start_of_the_log_are_reported(log, tmp_path):
     source = log(GRANT, GAP)
     with next((tmp_path / "usage").iterdir()).open("a") as file:
