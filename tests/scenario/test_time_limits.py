@@ -130,6 +130,10 @@ async def test_a_new_limit_warns_those_who_are_over_it_and_can_be_lifted(pool):
         await pool.install({"cad": 2})
         ann, bob = await Program(pool).start(), await Program(pool, "bob").start()
         await run(64, [ann, bob], "alpha")
+        request = PolicyRequest(f"number: 1\nrules:\n{RULE}")
+        (effect,) = (await pool.server("beta").preview_policy(request)).rules
+        assert effect.rule == "max_time cad for everyone: 1m, warn 10s before"
+        assert effect.refused == ["ann", "bob"]
         await install(pool)
         await run(8, [ann, bob], "alpha")
         assert ann.warnings
