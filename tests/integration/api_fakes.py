@@ -437,7 +437,7 @@ class FakeLicenseServer:
     def usage(self, begin: str, end: str) -> AsyncIterator[bytes]:
         return self._events(begin)
 
-    async def queue(self, feature: str, id: str) -> QueueList:
+    async def queue(self, feature: str, id: str, limit: int) -> QueueList:
         return QueueList([], 0, {}, [])
 
     async def serve_first(self, id: str) -> Problem | None:
