@@ -373,7 +373,7 @@ _VIEWS = (
             Parameter("project", "query", ShortText, "For this project", "bridge"),
             Parameter("app", "query", ShortText, "For this program", "cad.exe"),
             Parameter("display", "query", ShortText, "For this display", ":10"),
-            Parameter("id", "query", ShortText, "For this `client.id`, with `share=id`", "5f0c"),
+            Parameter("id", "query", ShortText, "For this client id, to share a seat", "5f0c"),
         ),
     ),
     Call(
