@@ -15,7 +15,7 @@ class Check(Struct):
     most 100. `place` is the place in the queue that a new request would get, and `usual` for how
     many seconds people have waited of late. If a rule refuses the checkout, `say` is that rule's
     message, and `opens` when its hours end. `summary` and `cause` are those of the problem.
-    `reuses` is `shared` or `lingering` if the checkout would use such a seat instead of a free one.
+    `reuses` is "shared" or "lingering" if the checkout would use such a seat instead of a free one.
     `ahead` counts the requests before `place` that compete for seats.
     """
 
