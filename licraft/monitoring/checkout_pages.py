@@ -19,7 +19,7 @@ PAGE_SIZE = 9999
 """The largest `limit` that the API accepts."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PageQuery:
     """One request for checkouts; `start` is the `next` of an earlier page."""
 
