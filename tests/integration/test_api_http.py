@@ -32,10 +32,10 @@ class Slow(FakeLicenseServer):
         super().__init__()
         self.started, self.proceed = asyncio.Event(), asyncio.Event()
 
-    async def queue(self, feature, id):
+    async def queue(self, feature, id, limit):
         self.started.set()
         await self.proceed.wait()
-        return await super().queue(feature, id)
+        return await super().queue(feature, id, limit)
 
     async def _events(self, last):
         yield b"first\n"

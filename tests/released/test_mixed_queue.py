@@ -89,7 +89,8 @@ def _requests_are_listed_and_served(pool, client):
 
     servers = ["alpha", "gamma", "gamma"]
     pool.wait_everywhere(lambda name: listed(name, "server") == servers, 20, "all are listed")
-    assert listed("alpha", "id") == listed("gamma", "id")
+    for name in ("alpha", "gamma"):
+        assert [client["user"] for client in listed(name, "client")] == ["ann", "farm", "bob"]
     assert listed("gamma", "reason") == ["seats", "limit", "seats"]
     assert pool.feature("gamma")["pool_waiting"] is None
 
