@@ -72,6 +72,9 @@ FEATURE: Body = {
     "reserved": 0,
     "overdraft": 0,
     "overdrawn": 0,
+    "pool_waiting": None,
+    "waiting_for": {},
+    "wanted": 0,
     "versions": [],
 }
 POOL: Body = {
