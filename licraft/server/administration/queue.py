@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections import defaultdict
 from functools import cached_property
 from itertools import chain, groupby, islice
 from math import inf
@@ -38,6 +37,8 @@ QUESTION = b"queue?"
 MOST = 1000
 _ANSWER_S = 0.4
 _FRESH_S = 1.0
+_LISTED_PER_S = 2500
+"""A longer queue is listed less often, so that listing takes a constant share of the time."""
 _SINCE = 2
 """The version of the log that a release knows if it answers."""
 _NAMES_SINCE = 3
@@ -61,6 +62,7 @@ class Queued(msgspec.Struct, array_like=True, gc=False):
     reason: str = WaitReason.SEATS.value
 
 
+_feature = attrgetter("feature")
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Queued]).decode
 
@@ -72,7 +74,8 @@ class _Listing:
         self.silent = silent
         """The servers that have not listed theirs."""
         rows.sort(key=attrgetter("feature", "turn", "server", "began_s"))
-        self.queues = {name: list(of) for name, of in groupby(rows, attrgetter("feature"))}
+        self._rows = rows
+        self.queues = {name: list(of) for name, of in groupby(rows, _feature)}
         """The requests for each feature, in their order."""
         self.held_back: dict[str, list[int]] = {}
         """The places of those that do not compete for seats."""
@@ -89,19 +92,30 @@ class _Listing:
 
     def of_client(self, id: str) -> list[tuple[int, Queued]]:
         """The requests of a client with their places, by its id or by its name in lists."""
-        return self._by_id.get(id) or self._by_id.get(self._ids_by_name.get(id, ""), [])
+        last, previous = self._index
+        at, found = last.get(id if id in last else self._ids_by_name.get(id, ""), -1), []
+        while at >= 0:
+            row = self._rows[at]
+            found.append((at - bisect_left(self._rows, row.feature, key=_feature) + 1, row))
+            at = previous[at]
+        return found[::-1]
 
     @cached_property
-    def _by_id(self) -> dict[str, list[tuple[int, Queued]]]:
-        found = defaultdict(list)
-        for rows in self.queues.values():
-            for place, row in enumerate(rows, 1):
-                found[row.who].append((place, row))
-        return found
+    def _index(self) -> tuple[dict[str, int], list[int]]:
+        """Each client's last row, and for each row the client's previous one.
+
+        Unlike a list for each client, this gives the garbage collector nothing to do.
+        """
+        last: dict[str, int] = {}
+        previous = []
+        for at, row in enumerate(self._rows):
+            previous.append(last.get(row.who, -1))
+            last[row.who] = at
+        return last, previous
 
     @cached_property
     def _ids_by_name(self) -> dict[str, str]:
-        return {name_of(id): id for id in self._by_id}
+        return {name_of(id): id for id in self._index[0]}
 
 
 class PoolQueue:
@@ -112,7 +126,7 @@ class PoolQueue:
         self._grants = grants
         self._changes = changes
         self._events = events
-        self._asked_s = float("-inf")
+        self._asked_s, self._fresh_s = float("-inf"), _FRESH_S
         self._asking: asyncio.Task[_Listing] | None = None
         self._announcing: set[asyncio.Task[None]] = set()
         self._turnover = Turnover(events)
@@ -209,7 +223,7 @@ class PoolQueue:
 
     async def _listing(self) -> _Listing:
         now = self._here.now()
-        if self._asking is None or now >= self._asked_s + _FRESH_S:
+        if self._asking is None or now >= self._asked_s + self._fresh_s:
             self._asked_s = now
             self._asking = asyncio.get_running_loop().create_task(self._ask_all())
         return await asyncio.shield(self._asking)
@@ -220,6 +234,8 @@ class PoolQueue:
         answers = await asyncio.gather(*map(self._ask, others))
         silent = [name for name, said in zip(others, answers, strict=True) if said is None]
         rows = await self._own() + [one for said in answers if said for one in said]
+        self._fresh_s = max(_FRESH_S, len(rows) / _LISTED_PER_S)
+        await asyncio.sleep(0)  # Checkouts have their turn.
         return _Listing(rows, silent)
 
     async def _ask(self, server: str) -> list[Queued] | None:

@@ -113,12 +113,7 @@ class Obtaining:
         waiter = self._waiting.resume(id, wish.client, seats) or self._waiting.arrive(
             id, wish.client, wish.reason, max(waited, default=0.0), wish.since
         )
-        attempt = Attempt(wish, waiter, self._grants, now)
-        # A rule for an address needs the context of the request.
-        context = copy_context()
-        waiter.review = partial(context.run, self.standings.review, attempt)
-        waiter.set_aside = partial(context.run, self._set_aside, attempt)
-        return attempt
+        return Attempt(wish, waiter, self._grants, now)
 
     async def _try_once(self, attempt: Attempt) -> _Result:
         """Make one try, and give back all that it has obtained unless it succeeds."""
@@ -188,6 +183,9 @@ class Obtaining:
         is_new = waiter.began_s >= attempt.began_s and not attempt.has_waited
         if not self._waiting.enter(waiter, standing, attempt.timeouts):
             return Code.OVERLOADED
+        context = copy_context()  # A rule for an address needs it.
+        waiter.review = partial(context.run, self.standings.review, attempt)
+        waiter.set_aside = partial(context.run, self._set_aside, attempt)
         if is_new and waits:
             for part in wish.parts:
                 self._denials.waits(as_sent(part))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 from licraft.core.state import PoolState
 from licraft.core.waiting import WaitCounts
 from licraft.monitoring.queue import HELD_BACK
@@ -23,15 +25,19 @@ def listed(queue: FeatureQueue | None) -> list[Waiter]:
     kept = {waiter for waiter in queue.overdue if waiter.decision.done()}
     if not kept:
         return list(queue.waiters)
-    asking = {(r.client[1:], r.count) for r in queue.waiters if not r.decision.done()}
+    users = {waiter.client[1] for waiter in kept}
+    asking = {
+        (r.client[1:], r.count) for r in queue.waiters if r.client[1] in users and r not in kept
+    }
     return [r for r in queue.waiters if r not in kept or (r.client[1:], r.count) not in asking]
 
 
 def own_counts(queue: FeatureQueue | None) -> WaitCounts:
     """Count the requests for one feature at this server."""
     counts: WaitCounts = {}
-    for waiter in listed(queue):
-        _add(counts, waiter.wait_reason.value, 1, waiter.count)
+    kinds = Counter([(waiter.wait_reason, waiter.standing.count) for waiter in listed(queue)])
+    for (reason, size), requests in kinds.items():
+        _add(counts, reason.value, requests, requests * size)
     return counts
 
 

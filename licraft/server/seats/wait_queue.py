@@ -24,7 +24,7 @@ from licraft.server.seats.owners import may_have_place
 from licraft.server.seats.places import FIRST, Places, turn
 from licraft.server.seats.quota_claims import QuotaClaims
 from licraft.server.seats.token_fields import ClientFields
-from licraft.server.seats.waiters import Order, Standing, Timeouts, Waiter, insert, remove
+from licraft.server.seats.waiters import Order, Standing, Timeouts, Waiter, insert, nothing, remove
 
 MAX_QUEUE = 10_000
 """The most requests that wait for one feature."""
@@ -154,6 +154,7 @@ class WaitQueue:
         if self._kept.get(waiter.id) is waiter:
             del self._kept[waiter.id]
         self._unlist(waiter)
+        waiter.review = waiter.set_aside = nothing  # They refer back to it: break the cycle.
         self._per_user[_user(waiter)] -= 1
         if not self._per_user[_user(waiter)]:
             del self._per_user[_user(waiter)]

@@ -60,6 +60,10 @@ class Timeouts:
     """Whether the client will ask again right after the deadline (see `wire.SLICE_S`)."""
 
 
+def nothing() -> None:
+    """Stands for the callbacks of a request that is not in the queue."""
+
+
 def _future() -> asyncio.Future[Code | None]:
     return asyncio.get_running_loop().create_future()
 
@@ -75,9 +79,9 @@ class Waiter:
     """The log index at which its client began to wait, here or elsewhere."""
     began_s: float
     serial: int
-    review: Callable[[], Standing | None] = lambda: None
+    review: Callable[[], Standing | None] = nothing
     """Says what it waits for now; None if it can be answered without a free seat."""
-    set_aside: Callable[[], object] = lambda: None
+    set_aside: Callable[[], object] = nothing
     """Sets its seats aside when its turn has come."""
     decision: asyncio.Future[Code | None] = field(default_factory=_future)
     """Ends a wait: with the code of a denial, or with None if the request should go on."""
