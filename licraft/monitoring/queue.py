@@ -49,8 +49,8 @@ class QueuedView(Struct, omit_defaults=True):
     """A request that waits for `count` seats; `place` is its position in the feature's queue.
 
     `id` is the client's, and stays while it waits. A lower `priority` is served first. `reason` is
-    a `WaitReason`. `ahead` counts the requests before it that are not `HELD_BACK`. Earlier releases
-    send neither.
+    what it waits for. `ahead` counts the requests before it that compete for seats. Earlier
+    releases send neither.
     """
 
     place: int
