@@ -93,7 +93,7 @@ def write(folder: Path, events: int, seed: int = 1) -> int:
 def measure(folder: Path, *report: str) -> dict[str, float]:
     """Have a report made; its seconds, also of processor time, and its most memory in MB."""
     begun = time.monotonic()
-    command = [sys.executable, "-m", "licraft", "report", *(report or USAGE), "--dir", folder]
+    command = [sys.executable, "-m", "licraft", "report", *(report or USAGE), "--dir", str(folder)]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     used = resource.getrusage(resource.RUSAGE_CHILDREN)
     return {

@@ -67,7 +67,7 @@ _DID_NOTHING = frozenset({"overloaded", "no_quorum", "recovering", "draining"})
 _ELSEWHERE_STATUSES = frozenset({408, 421, 425, 429, 500, 501, 502, 503, 504})
 _CODES = frozenset(
     {*_ERRORS, *_LICENSE_CODES, *_DID_NOTHING}
-    | {"not_found", "removed", "idle", "exceeds_entitlement", "internal"}
+    | {"not_found", "removed", "idle", "time_limit", "released", "exceeds_entitlement", "internal"}
 )
 _UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 """Raised for an answer that is no JSON, is another one, or is nested too deeply."""

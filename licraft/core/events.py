@@ -129,6 +129,13 @@ class KeptChanged:
     end: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class QuotasChanged:
+    """These quotas may have more room: seats have left them, or earlier requests for them."""
+
+    quotas: tuple[str, ...]
+
+
 Event = (
     FormPool
     | MembersChanged
@@ -149,6 +156,7 @@ Event = (
     | KeptChanged
     | ServeFirst
     | OfferSeats
+    | QuotasChanged
 )
 
 

@@ -19,6 +19,7 @@ from licraft.core.events import (
     LicenseChanged,
     MembersChanged,
     Moved,
+    QuotasChanged,
     SeatsBorrowed,
     ServerCameUp,
 )
@@ -270,6 +271,7 @@ class LicenseServer:
                     BorrowEnded: borrower.ended,
                     Moved: uses.moved,
                     OfferSeats: lambda event: grants.waiting.notify(*event.offered),
+                    QuotasChanged: lambda event: grants.waiting.touch(event.quotas),
                     Solicit: lender.answer,
                     Claim: moves.claimed,
                     LicenseChanged: lambda _: keeper.changed(),

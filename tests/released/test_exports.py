@@ -30,6 +30,17 @@ def read_json(path):
     return json.loads(path.read_bytes())
 
 
+def restored_by_the_release(folder):
+    """What a release said after a restore, without its idle reserved seats.
+
+    Those were wrong: it did not count the seats that the reservation's users had booked.
+    """
+    said = read_json(folder / "saved-pool/restored.json")
+    for feature in (said["distribution show cad"], *said["features"]["features"]):
+        del feature["reserved"]
+    return said
+
+
 def use_machine(folder, recorded, directory):
     """Run on a copy of a recorded machine, at the time of the recording."""
     shutil.copytree(folder / recorded / "machine", directory / "machine")
@@ -45,7 +56,7 @@ def offline_features(url):
 
 def test_a_pool_is_restored_from_an_archive(folder):
     restored = exports.restore_archive(folder)
-    assert list(data.lost(read_json(folder / "saved-pool/restored.json"), restored)) == []
+    assert list(data.lost(restored_by_the_release(folder), restored)) == []
     original = read_json(folder / "answers.json")
     for command in ("policy show", "offline list --pool"):
         assert list(data.lost(original[command], restored[command])) == []
@@ -54,7 +65,7 @@ def test_a_pool_is_restored_from_an_archive(folder):
 
 
 def test_a_pool_is_restored_through_the_api(folder):
-    expected = read_json(folder / "saved-pool/restored.json")
+    expected = restored_by_the_release(folder)
     del expected["usage"]  # Only the archive has the usage log.
     with exports.empty_server(folder) as (url, _), Client([url]) as client:
         saved = (folder / "saved-pool/response.json").read_bytes()

@@ -174,3 +174,53 @@ async def test_a_grant_reviews_no_more_requests_in_a_long_queue_than_in_a_short_
             return len(reviews)
 
     assert await reviews_for_five_grants(500) <= await reviews_for_five_grants(100) + 10
+
+
+async def test_a_checkin_is_noticed_at_once_among_many_users_with_limits_of_their_own():
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        await pool.install({"cad": 1000})
+        await install(pool, "limit: cad, for: everyone, each: 1")
+        held = await asyncio.gather(*(ask(pool, "alpha", f"user{n}") for n in range(600)))
+        waiting = [ask(pool, "alpha", f"user{n}", 30.0) for n in range(600)]
+        await pool.advance(1.0)
+        for n in (599, 0, 300):
+            await pool.checkin("alpha", held[n].token)
+            assert isinstance(await asyncio.wait_for(waiting[n], 0.2), Authorization)
+        for each in waiting:
+            each.cancel()
+
+
+async def test_a_request_that_gives_up_another_feature_waits_its_turn_for_a_limit(pool):
+    async with pool:
+        await pool.install({"cad": 9, "sim": 9})
+        await install(pool, "limit: cad, for: everyone, together: 1")
+        seat, sim = await ask(pool, "alpha", "bob"), await ask(pool, "alpha", "ann", feature="sim")
+        first = ask(pool, "alpha", "eve", 30.0)
+        await pool.advance(1.1)
+        second = ask(pool, "alpha", "ann", 30.0, instead_of=sim.token)
+        assert await listed(pool) == [("eve", "limit"), ("ann", "limit")]
+        await pool.checkin("alpha", seat.token)
+        assert isinstance(await asyncio.wait_for(first, 1.0), Authorization)
+        second.cancel()
+
+
+async def test_a_call_that_can_share_one_feature_is_not_behind_those_that_wait_for_it(pool):
+    async with pool:
+        await pool.install({"cad": 1, "sim": 50}, options={"share": "user"})
+        await ask(pool, "alpha", "ann")
+        waiting = [ask_both(pool, "alpha", f"user{n}") for n in range(40)]
+        await pool.advance(1.0)
+        assert (await asyncio.wait_for(ask_both(pool, "alpha", "ann"), 1.0))[0] == 201
+        for each in waiting:
+            each.cancel()
+
+
+async def test_a_step_without_a_client_id_may_use_its_request_id_again(pool):
+    async with pool:
+        await pool.install({"cad": 5})
+        job = BookingRequest("7", {"cad": 1}, client=ClientInfo(user="ann"))
+        await pool.server("alpha").book(job)
+        for _ in range(2):
+            step = await ask(pool, "beta", "ann", 5.0, booking="7", id="step")
+            await pool.checkin("beta", step.token)
+            await pool.advance(0.5)

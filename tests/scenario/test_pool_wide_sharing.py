@@ -3,8 +3,10 @@
 import asyncio
 
 import pytest
-from support.scenario_calls import keep
+from support.scenario_calls import committed, keep
 
+from licraft.core.commands import Claim
+from licraft.monitoring.releases import ReleaseRequest
 from licraft.testing import InProcessPool
 from licraft.wire import (
     Authorization,
@@ -190,3 +192,97 @@ async def test_a_denial_names_the_attribute_that_the_program_has_not_sent(pool):
         await pool.install({"cad": 1}, options={"share": "user,host,display"})
         await ask(pool, "alpha", "1")
         assert "because it sends no display" in (await ask(pool, "alpha", "2")).detail
+
+
+async def install(pool, rule):
+    await pool.server("alpha").install_policy(PolicyRequest(f"number: 1\nrules:\n- {{{rule}}}"))
+    await pool.advance(1.0)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "shares"),
+    [
+        (BY_HOST | {"share_limit": "4"}, BY_HOST | {"share_limit": "2"}, False),
+        (BY_HOST | {"share_limit": "2"}, BY_HOST | {"share_limit": "4"}, True),
+        ({"share": "user,host"}, BY_HOST, True),
+    ],
+)
+async def test_a_new_license_applies_to_the_seats_in_use(pool, before, after, shares):
+    async with pool:
+        await pool.install({"cad": 1}, options=before)
+        await ask(pool, "alpha", "1"), await ask(pool, "alpha", "2")
+        await pool.install({"cad": 1}, options=after)
+        await pool.advance(1.0)
+        assert isinstance(await ask(pool, "beta", "3"), Authorization) == shares
+
+
+async def test_a_silent_program_leaves_its_place_on_a_limited_seat(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST | {"share_limit": "2"})
+        first, silent = await ask(pool, "alpha", "1"), await ask(pool, "beta", "2")
+        for _ in range(5):
+            await pool.advance(TTL_S / 3)
+            await renew(pool, "alpha", first)
+        assert (await ask(pool, "beta", "3")).id == first.id
+        assert (await keep(pool, "beta", silent.token)).status == "lost"
+
+
+async def test_a_waiting_program_asks_again_if_the_server_of_the_seat_was_stalled(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST)
+        first = await ask(pool, "beta", "1")
+        await pool.advance(1.0)
+        pool.pause("beta")
+        waiting = asyncio.ensure_future(ask(pool, "gamma", "2", wait=30.0))
+        await pool.advance(0.7)
+        pool.resume("beta")
+        assert (await asyncio.wait_for(waiting, 5.0)).id == first.id
+
+
+async def test_a_cancelled_checkout_leaves_no_offer(pool):
+    async with pool:
+        await pool.install({"cad": 9}, options=BY_HOST)
+        asking = asyncio.ensure_future(ask(pool, "beta", "1"))
+        await asyncio.sleep(0)  # It has proposed its offer.
+        asking.cancel()
+        await pool.advance(1.0)
+        assert pool.server("alpha").state.servers["beta"].offers == {}
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_a_released_seat_is_neither_joined_nor_merged(pool, restarts):
+    async with pool:
+        await pool.install({"cad": 9}, options={"share": "user,host"})
+        await install(pool, "self_release: cad, for: ann")
+        old = await ask(pool, "beta", "1")
+        await pool.advance(1.5)
+        await pool.server("gamma").self_release.release(ReleaseRequest(old.id, "ann"))
+        if restarts:
+            pool.crash("beta")
+            pool.start("beta")
+            await pool.until(pool.server("beta").may_grant, "it is back")
+        await pool.advance(0.5)
+        assert (await ask(pool, "alpha", "2")).id != old.id
+        await pool.advance(0.5)
+        assert (await keep(pool, "beta", old.token)).code == "released"
+
+
+async def test_a_lingering_seat_stays_where_it_is_if_its_user_is_over_a_limit(pool):
+    async with pool:
+        await pool.install({"cad": 9}, options={"linger": "1h"})
+        _, second = await ask(pool, "alpha", "1"), await ask(pool, "alpha", "2")
+        await install(pool, "limit: cad, for: everyone, each: 1")
+        await pool.checkin("alpha", second.token)
+        before = pool.log.index
+        denied = await asyncio.gather(*(ask(pool, at, at, wait=3.0) for at in ("beta", "gamma")))
+        assert [problem.code for problem in denied] == ["limit_reached"] * 2
+        assert committed(pool, Claim, before) == 0
+
+
+async def test_seats_linger_for_two_users_whose_requests_had_the_same_id(pool):
+    async with pool:
+        await pool.install({"cad": 9}, options={"linger": "1h"})
+        for user in ("ann", "bob"):
+            request = CheckoutRequest("cad", id="job", client=ClientInfo(user, user, "ws1"))
+            await pool.checkin("alpha", (await pool.checkout("alpha", request))[1].token)
+        assert in_use(pool) == 2

@@ -167,7 +167,7 @@ class _Confirmed(Mapping[str, int]):
 
 
 def heartbeat_in_one_step(
-    self: Failover, token: str, confirm: Mapping[str, int]
+    self: Failover, token: str, confirm: Mapping[str, int], idle_s: float = 0.0
 ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
     """What a down server had granted is adopted for whoever asks, without the second step."""
     return _heartbeat(self, token, _Confirmed(self, token))
@@ -238,7 +238,7 @@ def restored_and_forgotten(self: Moves, seen_index: int) -> bool:
 
 
 def renewed_while_it_leaves(
-    self: Failover, token: str, confirm: Mapping[str, int]
+    self: Failover, token: str, confirm: Mapping[str, int], idle_s: float = 0.0
 ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
     """A heartbeat counts at the server that is handing its authorization over."""
     fields = self._grants.mint.open(token)

@@ -39,7 +39,7 @@ GROWS_TOO_FAR = Mutant(
 )
 LOSES_SEATS = Mutant(
     "rejects the heartbeats for other servers' checkouts",
-    {(Failover, "heartbeat"): lambda self, token, confirm: HeartbeatResult("", "lost")},
+    {(Failover, "heartbeat"): lambda self, token, confirm, idle_s=0.0: HeartbeatResult("", "lost")},
     killed_by="were lost though all faults were mended",
 )
 RECOVERS_LATE = Mutant(

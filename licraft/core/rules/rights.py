@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from licraft.core.events import Event
+from licraft.core.events import Event, QuotasChanged
 from licraft.core.outcomes import DONE, NO_EFFECT, Code, Outcome, refused
 from licraft.core.rights import Right
 from licraft.core.rules.registry import applies
@@ -86,8 +86,12 @@ def note_rights(state: PoolState, command: NoteRights, events: list[Event]) -> O
 @applies(EndRights)
 def end_rights(state: PoolState, command: EndRights, events: list[Event]) -> Outcome:
     """End the rights of checkouts that are over at a server."""
+    keys: list[str] = []
     for id in command.ids:
+        keys += state.rights.held[id].keys if id in state.rights.held else ()
         state.rights.give_up(id, command.server)
+    if keys:
+        events.append(QuotasChanged(tuple(keys)))
     return DONE
 
 

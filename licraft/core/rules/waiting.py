@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from licraft.core.events import Event
+from licraft.core.events import Event, QuotasChanged
 from licraft.core.outcomes import DONE, NO_EFFECT, Code, Outcome, refused
 from licraft.core.rules.registry import applies
 from licraft.core.site_commands import NoteWaiters, OfferSeats, ServeFirst
@@ -55,6 +55,7 @@ def note_waiters(state: PoolState, command: NoteWaiters, events: list[Event]) ->
         server.quota_turns.pop(quota, None)
         if turns and len(server.quota_turns) < MAX_QUOTAS:
             server.quota_turns[quota] = turns
+    events.append(QuotasChanged(tuple(quota for quota, _ in command.quotas)))
     return DONE
 
 

@@ -6,10 +6,13 @@ Programs, calls for several features, fail-over, offline seats, bookings and `li
 
 from __future__ import annotations
 
+from msgspec import structs
+
 from licraft.core.kept import is_step
 from licraft.core.license import CodeStatus
 from licraft.core.outcomes import Code
 from licraft.core.record import Checkout
+from licraft.policies.policy import Demand
 from licraft.server.clients.access_rules import AccessRules
 from licraft.server.clients.answers import Answers
 from licraft.server.clients.rights import Rights
@@ -101,13 +104,21 @@ class Admission:
         takes = not fits or bool(seats.over)
         demand = self._rights.demand(request, taken=counted) if counts else None
         may_linger = takes and shares and not (is_plain or instead_of or seats.over)
-        linger_group = self._uses.lingering.group(feature, request.client) if may_linger else ""
+        linger_group = self._linger_group(request, demand) if may_linger else ""
         groups = tuple(group for group in (share_group, linger_group) if group)
         if takes and demand is None and not groups:
             return TAKES
         does = Does.COUNTS if demand is not None else Does.TAKES if takes else Does.REPLACES
         offers = tuple(offer for group in groups for offer in self._uses.offers.elsewhere(group))
-        return Way(does, old, demand, takes, groups, offers, share_group)
+        freed = 0 if demand is None else self._rights.freed(request, demand, old)
+        return Way(does, old, demand, takes, groups, offers, share_group, freed)
+
+    def _linger_group(self, request: CheckoutRequest, demand: Demand | None) -> str:
+        """The group whose lingering seats a request could use; empty if a quota is overdrawn."""
+        group = self._uses.lingering.group(request.feature, request.client)
+        if group and demand and self._rights.refusal(structs.replace(request, count=0), demand):
+            return ""
+        return group
 
     def _given_up(self, token: str) -> Checkout | None:
         """The checkout of a token if its seats are free without it; None if others need them."""

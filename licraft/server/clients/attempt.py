@@ -82,14 +82,14 @@ class Attempt:
         self.has_waited = False
         self.was_refused = False
         """Whether the log has refused it a right."""
-        self.is_last = False
-        """Whether it was denied, and only checks that the grounds still hold."""
+        self.rechecks = False
+        """Whether it is about to be denied, and only checks that the grounds still hold."""
         self.ids: list[str] = []
         """The checkouts that it gets or replaces: their rights are kept until this try is over."""
         self.counted: set[str] = set()
         """Those of them for which a right was taken."""
-        self.lent: set[str] = set()
-        """Those of them that have got their seats from a booking."""
+        self.lent: dict[str, str] = {}
+        """The checkouts that have got their seats from a booking, by feature."""
         self.groups: set[str] = set()
         """The groups for which it is about to get a seat."""
         self.joined: dict[str, Got] = {}

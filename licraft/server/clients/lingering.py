@@ -56,14 +56,18 @@ class Lingering:
         if not self._time_s(checkout.feature, fields.info):
             return False
         id = LINGERING + checkout.id
+        while self._grants.record.get(id) is not None or self._grants.has_gone(id):
+            id += "+"  # Requests of several programs may have had the same id.
         self.note(self._grants.replace(checkout, id, checkout.count, fields.client, fields.details))
         return True
 
     def note(self, checkout: Checkout) -> None:
-        """Begin the time of a lingering checkout that is on record."""
+        """Offer a lingering checkout that is on record, for the rest of its time."""
         client = fields_in(checkout.token).info
         group = _group(checkout.feature, client.user, client.host)
-        self._kept[checkout.id] = self._clock.now() + self._time_s(checkout.feature, client), group
+        spent_s = max(0.0, self._clock.wall() - checkout.granted_at_s)
+        left_s = self._time_s(checkout.feature, client) - spent_s
+        self._kept[checkout.id] = self._clock.now() + left_s, group
         self._offers.add(group, checkout.id)
 
     def find(self, feature: str, count: int, client: ClientFields) -> Checkout | None:

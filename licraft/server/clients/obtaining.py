@@ -92,8 +92,8 @@ class Obtaining:
         try:
             while done is None:
                 done = await self._try_once(attempt)
-                if isinstance(done, tuple) and done[1].code in _NO_ROOM and not attempt.is_last:
-                    attempt.is_last, done = True, None
+                if isinstance(done, tuple) and done[1].code in _NO_ROOM and not attempt.rechecks:
+                    attempt.rechecks, done = True, None
         finally:
             if isinstance(done, tuple):
                 self._waiting.keep_place(waiter)
@@ -128,10 +128,10 @@ class Obtaining:
             if not isinstance(done, list):
                 self.remote.leave([got.checkout.token for got in attempt.joined.values()])
         if not isinstance(done, list):
-            for id in attempt.lent:
+            for id in attempt.lent.values():
                 self._grants.checkin(id)
         attempt.ids, attempt.joined = [], {}
-        attempt.counted, attempt.lent, attempt.groups = set(), set(), set()
+        attempt.counted, attempt.lent, attempt.groups = set(), {}, set()
         return done
 
     async def _try(self, attempt: Attempt) -> _Result:
@@ -149,14 +149,14 @@ class Obtaining:
         is_short = any(self.standings.is_short(attempt.waiter, request) for request in needed)
         if standing is not None and (standing.blocker is not None or is_short):
             return await self._wait_and_take(attempt, standing)
-        if needed or not attempt.is_last:
+        if needed or not attempt.rechecks:
             self._waiting.lift(attempt.waiter)
         attempt.set_aside(needed)
         return await self._commit_and_take(attempt, ways)
 
     async def _wait_and_take(self, attempt: Attempt, standing: Standing) -> _Result:
         if (denial := await self._wait(attempt, standing)) is not None:
-            has_moved = attempt.has_waited and not attempt.is_last
+            has_moved = attempt.has_waited and not attempt.rechecks
             feature = attempt.waiter.standing.feature if has_moved else standing.feature
             request = next(part for part in attempt.wish.parts if part.feature == feature)
             return request, self._admission.denial(denial, request)
@@ -178,7 +178,7 @@ class Obtaining:
         """Wait in the queue. Unless a denial is returned, seats may be aside for the wish then."""
         wish, waiter, queue = attempt.wish, attempt.waiter, self._grants.queue(standing.feature)
         waits = self._here.now() < attempt.timeouts.deadline_s
-        if attempt.is_last or (not waits and self._is_hopeless(attempt, standing)):
+        if attempt.rechecks or (not waits and self._is_hopeless(attempt, standing)):
             return Code.NO_SEATS
         is_new = waiter.began_s >= attempt.began_s and not attempt.has_waited
         if not self._waiting.enter(waiter, standing, attempt.timeouts):
@@ -191,7 +191,7 @@ class Obtaining:
                 self._denials.waits(as_sent(part))
             self._grants.announce(waiter)
         elif not (is_new or attempt.has_waited) and standing.reason in _NO_SEATS:
-            queue.denied = max(0, queue.denied - 1)  # That was only the end of a slice.
+            queue.denied = max(0, queue.denied - 1)  # Its last request ended, but its wait goes on.
         attempt.has_waited = True
         decision = waiter.decision
         self._grants.serve(queue)
@@ -225,17 +225,17 @@ class Obtaining:
             return True
         lack = self._lack(request, way)
         is_under_way = lack is None or way.does is Does.BOOKED
-        if is_under_way and self._here.now() < attempt.timeouts.blocked_s and not attempt.is_last:
+        if is_under_way and self._here.now() < attempt.timeouts.blocked_s and not attempt.rechecks:
             return True
         if lack is None:
             summary = "the seats that are left for this request go to earlier ones that wait"
             return feature_problem(409, Code.NO_SEATS, request.feature, summary)
         is_informed = (
-            attempt.has_waited or attempt.is_last or attempt.was_refused or way.demand is None
+            attempt.has_waited or attempt.rechecks or attempt.was_refused or way.demand is None
         )
         if is_informed or self.standings.is_contested(attempt.waiter, request, room):
             return lack
-        # Others may have ended rights that this server has not heard of: the log knows.
+        # The log may have checkins that this server has not applied yet, so let the log decide.
         return await self._count(attempt, request, way)
 
     def _lack(self, request: CheckoutRequest, way: Way) -> Problem | None:
@@ -263,7 +263,6 @@ class Obtaining:
         id, client = request.id or "", attempt.wish.client
         if way.does is Does.BOOKED:
             effect = await self._steps.lend(id, request.feature, request.count, client)
-            has = attempt.lent
         elif way.demand is None or id in attempt.counted:
             return True
         else:
@@ -271,11 +270,13 @@ class Obtaining:
             attempt.ids += ids
             self._rights.begin(ids)
             effect = await self._rights.take(request, way.demand, way.checkout)
-            has = attempt.counted
         if isinstance(effect, Problem):
             return effect
         if effect is Effect.DONE:
-            has.add(id)
+            if way.does is Does.BOOKED:
+                attempt.lent[request.feature] = id
+            else:
+                attempt.counted.add(id)
             return True
         now = self._here.now()
         if effect is not Effect.REFUSED:
@@ -285,10 +286,12 @@ class Obtaining:
                 return self._answers.elsewhere(Code.NO_QUORUM, detail)
             await asyncio.sleep(_AGAIN_S)
             return False
+        if attempt.was_refused and not attempt.rechecks:
+            await asyncio.sleep(_AGAIN_S)  # This server's view of the quotas may stay different.
         attempt.uncounted_s, attempt.was_refused = None, True
-        if now < attempt.timeouts.blocked_s and not attempt.is_last:
+        if now < attempt.timeouts.blocked_s and not attempt.rechecks:
             return False
-        detail = "this server was asked at a bad moment"
+        detail = "the quotas changed while this server was granting the seats: ask again"
         return self._lack(request, way) or self._answers.elsewhere(Code.NO_QUORUM, detail)
 
     # -- granting ---------------------------------------------------------------------------
@@ -318,7 +321,7 @@ class Obtaining:
             return Got(request, sharing.join(checkout, wish.client, details), does)
         else:
             self._grants.renew(checkout)
-            return Got(request, checkout, Does.BOOKED if checkout.id in attempt.lent else does)
+            return Got(request, checkout, Does.BOOKED if request.feature in attempt.lent else does)
         if wish.shares:
             # Other programs may still have tokens of a checkout that comes back.
             sharing.begin(checkout, request.client, known=not wish.is_failover)

@@ -19,7 +19,7 @@ from licraft.policies.policy import Demand
 from licraft.server.clients.steps import Steps
 from licraft.server.clients.ways import Does, Way
 from licraft.server.log.replicated_state import ReplicatedState
-from licraft.server.seats.quota_claims import QuotaClaims
+from licraft.server.seats.quota_claims import LIMIT, QuotaClaims
 from licraft.server.seats.waiters import Order
 from licraft.wire import CheckoutRequest
 
@@ -60,10 +60,10 @@ class Quotas:
 
         A request that `overtakes` leaves room only for earlier ones that fit now.
         """
-        if way.demand is None and way.does is not Does.BOOKED:
+        is_gone = request.feature not in self._replicated.state.table.features
+        if is_gone or (way.demand is None and way.does is not Does.BOOKED):
             return _UNLIMITED
-        # The checkout that it replaces leaves it room.
-        count = max(0, request.count - (way.checkout.count if way.checkout else 0))
+        count = max(0, request.count - way.freed)
         limits = list(self._limits(request, way))
         names = tuple(name for name, _, _ in limits)
         for name, reason, fits in limits:
@@ -72,8 +72,8 @@ class Quotas:
         for name, _, fits in limits:
             if count and not fits(count + self._claims.ahead(name, order, fits)):
                 # The earlier request may turn out to be blocked, so this one keeps its claims.
-                kept = tuple(each for each in names if each == name or each in claimed)
-                return Room(kept, (name, count, *(each for each in kept if each != name)))
+                kept = [each for each in names if each != name and each in claimed]
+                return Room((name, *kept), (name, count, *kept))
         if way.demand is None or not way.demand.reserved or not count:
             return Room(names)
         room = self._unreserved(request.feature, count, way.demand, order, overtakes=overtakes)
@@ -98,7 +98,7 @@ class Quotas:
             yield booked_id(job, feature), WaitReason.BOOKING, is_booked
             return
         for key, most in demand.limits:
-            yield f"{key}<={most}", WaitReason.LIMIT, _up_to(most - rights.counts.get(key, 0))
+            yield f"{key}{LIMIT}{most}", WaitReason.LIMIT, _up_to(most - rights.counts.get(key, 0))
         if (version := demand.version) is not None:
             newer, keys = demand.newer, demand.keys
 
@@ -110,7 +110,7 @@ class Quotas:
             yield f"{feature}/version {version}{own}", WaitReason.VERSION, is_licensed
         if demand.proofs is not None:
             left = demand.proofs - rights.proofs.get(feature, 0)
-            yield f"{feature}/proved<={demand.proofs}", WaitReason.SEATS, _up_to(left)
+            yield f"{feature}/proved {demand.proofs}", WaitReason.SEATS, _up_to(left)
 
     def _unreserved(
         self, feature: str, count: int, demand: Demand, order: Order, *, overtakes: bool

@@ -48,6 +48,7 @@ class ReleasedSeats:
         """Until when each release is pending, by the id of its checkout."""
         self._sending: set[asyncio.Task[None]] = set()
         events.listeners.append(self._listen)
+        sharing.is_released = self._is_released
 
     @property
     def pending_s(self) -> float:
@@ -111,11 +112,11 @@ class ReleasedSeats:
             lingering := record.get(id if id.startswith(LINGERING) else LINGERING + id)
         ) is not None:
             self._grants.revoke(lingering.id)
-        elif self._is_released(record.get(id)):
-            self._sharing.retire(id)
+        elif (checkout := record.get(id)) is not None and id in self._sharing.users:
+            self._sharing.recognize(checkout)
 
-    def _is_released(self, checkout: Checkout | None) -> bool:
-        return checkout is not None and self.has(checkout.id, checkout.granted_at_s)
+    def _is_released(self, checkout: Checkout) -> bool:
+        return self.has(checkout.id, checkout.granted_at_s)
 
     def _listen(self, told: Told) -> None:
         """Keep a released checkout that has expired from coming back by its token."""

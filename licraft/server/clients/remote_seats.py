@@ -47,6 +47,8 @@ _ANSWER_S = 0.5
 _PENDING_S = 1.0
 """How long to wait for a seat that another request of the group is about to get."""
 _AGAIN_S = 0.02
+_RETRY_S = 2.0
+"""When an offer is tried again whose server gave no clear answer."""
 
 _Answered = tuple[int, HeartbeatAnswer | Problem]
 Heartbeat = Callable[[HeartbeatRequest], _Answered | Awaitable[_Answered]]
@@ -80,6 +82,8 @@ class _Reply(msgspec.Struct, omit_defaults=True):
     lingering: Held | None = None
     pending: bool = False
     """Whether the server is about to have a seat for the group."""
+    busy: bool = False
+    """Whether it cannot tell at the moment."""
     renewed: HeartbeatResult | None = None
 
 
@@ -117,6 +121,9 @@ class RemoteSeats:
             return True
         seen = max((offer.made_at for offer in attempt.tried if offer.group == group), default=0)
         offering = self._here.proposer.submit(OfferSeats(self._here.name, (group,), seen=seen))
+        # If the request is cancelled, the offer is withdrawn once it is committed.
+        self._uses.offers.expect(group)
+        offering.add_done_callback(lambda _: self._uses.offers.settle(group))
         await asyncio.wait([offering], timeout=PATIENCE_S)
         effect = offering.result().effect if offering.done() and not offering.exception() else None
         if effect in (Effect.DONE, Effect.REFUSED):
@@ -142,6 +149,8 @@ class RemoteSeats:
                 attempt.joined[request.feature] = got
                 return True
             attempt.tried.add(offer)
+            if (reply.busy or reply.pending) and self._here.now() < attempt.timeouts.deadline_s:
+                asyncio.get_running_loop().call_later(_RETRY_S, self._retry, attempt, offer)
             if reply.lingering is not None and offer.server != self._here.name:
                 if (
                     came := self._moves.claim(fields_in(reply.lingering.token), offer.server)
@@ -149,6 +158,11 @@ class RemoteSeats:
                     await asyncio.wait([came], timeout=_PENDING_S)
                 return False
         return False
+
+    def _retry(self, attempt: Attempt, offer: Offer) -> None:
+        """Have a request that still waits try an offer again."""
+        attempt.tried.discard(offer)
+        self._grants.waiting.notify(offer.group)
 
     async def find(self, request: CheckoutRequest, client: ClientFields, way: Way) -> Way:
         """The way of a request if it used one of its offers; nothing is granted or moved."""
@@ -213,7 +227,7 @@ class RemoteSeats:
             body = QUESTION + _encode(question)
             return _decode_reply(await self._here.engine.ask(server, body, _ANSWER_S))
         except (PeerUnreachable, msgspec.MsgspecError):
-            return _Reply()
+            return _Reply(busy=True)
 
     async def answer(self, body: bytes, heartbeat: Heartbeat) -> bytes:
         """Answer another server; `heartbeat` answers this server's own clients."""
@@ -229,7 +243,7 @@ class RemoteSeats:
 
     def _join(self, join: _Join) -> _Reply:
         if self._answers.refusal_to_act() is not None or self._lease.recovering_s():
-            return _Reply()
+            return _Reply(busy=True)
         sharing, feature = self._uses.sharing, join.feature
         seat = sharing.seat(join.group, join.names, join.details[2])
         if seat is not None and join.dry_run:

@@ -158,8 +158,8 @@ class Rights:
 
         The checkout `old`, which ends when this one is granted, leaves it room.
         """
-        if old is not None:
-            rest = structs.replace(request, count=max(0, request.count - old.count))
+        if freed := self.freed(request, demand, old):
+            rest = structs.replace(request, count=max(0, request.count - freed))
             refusal = self.refusal(rest, demand)
             return refusal and (self.refusal(request, demand) or refusal)
         rights, rules = self._state.rights, self._state.version
@@ -204,6 +204,13 @@ class Rights:
         has = f"{who} has {used} {'seat' if used == 1 else 'seats'}"
         detail = f"{has}, and may have {most} by {whose} policy {policy.number}"
         return feature_problem(403, Code.LIMIT_REACHED, request.feature, detail)
+
+    def freed(self, request: CheckoutRequest, demand: Demand, old: Checkout | None) -> int:
+        """The seats that the end of the checkout `old` frees in all quotas of a demand."""
+        if old is None or old.feature != request.feature:
+            return 0
+        right = self._state.rights.held.get(old.id)
+        return old.count if right is None or set(demand.keys) <= set(right.keys) else 0
 
     def room(self, request: CheckoutRequest, demand: Demand, most: int) -> int:
         """For how many seats, up to `most`, a checkout would get a right now."""

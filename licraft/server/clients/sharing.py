@@ -13,13 +13,15 @@ brings programs that ask other servers to the seat.
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+import zlib
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from math import inf
 
 from msgspec import structs
 
 from licraft.clock import Clock
+from licraft.core.leases import expiry
 from licraft.core.product_version import covers
 from licraft.core.record import Checkout
 from licraft.licensing.doubts import SHARED_BY
@@ -35,6 +37,7 @@ from licraft.wire import ClientInfo
 
 OPTION, LIMIT = "share", "share_limit"
 
+_PRUNE_S = 5.0
 _TOLD = ("id", "user", "host", "app")
 """The kinds of names that every token has."""
 _ADMITTED = re.compile(r"(\+[0-9]+)+\Z")
@@ -56,7 +59,8 @@ class _Users:
     names: Names = field(default_factory=dict)
     group: str = ""
     first: bool = True
-    tokens: set[str] = field(default_factory=set)
+    tokens: dict[str, float] = field(default_factory=dict)
+    """When each of the other programs was last heard."""
     counted_s: float = -inf
     """When every program has sent a heartbeat here, or has lost the seat."""
     retired: bool = False
@@ -80,6 +84,9 @@ class Sharing:
         self._uncounted: set[str] = set()
         """The checkouts that are offered once their programs are counted."""
         self._admitted = 0
+        self._pruned_s = -inf
+        self.is_released: Callable[[Checkout], bool] = lambda _: False
+        """Whether a checkout's user has released it, so that it ends for all its programs."""
 
     # -- who may share ----------------------------------------------------------------------
 
@@ -133,11 +140,18 @@ class Sharing:
         self._update_offer(checkout, users)
 
     def recognize(self, checkout: Checkout) -> None:
-        """Let others use a checkout that this process has not granted, or not as a shared one."""
-        users = self.users.get(checkout.id)
-        if not self.shares(checkout.feature) or (users is not None and users.group):
+        """Offer a checkout by the current license, also one that this process has not granted."""
+        if not self.shares(checkout.feature):
             return
-        self.begin(checkout, self.info(fields_in(checkout.token)), known=False)
+        users = self.users.get(checkout.id)
+        if users is None or not users.group:
+            self.begin(checkout, self.info(fields_in(checkout.token)), known=False)
+            return
+        if list(users.names) != self._kinds(checkout.feature):
+            self._offers.discard(users.group, checkout.id)
+            users.names = self.names(checkout.feature, self.info(fields_in(checkout.token)))
+            users.group = self.group(checkout.feature, checkout.count, users.names)
+        self._update_offer(checkout, users)
 
     def seat(self, group: str, names: Names, version: str | None) -> Checkout | None:
         """The checkout of a group whose seats a program may use, too; None if there is none."""
@@ -145,23 +159,28 @@ class Sharing:
             checkout, users = self._grants.record.get(id), self.users.get(id)
             if checkout is None or users is None or not (names and _agree(names, users.names)):
                 continue
-            if covers(self._keeper.terms_of(id, checkout.feature)[0], version):
+            is_open = self.shares(checkout.feature) and self._is_open(checkout, users)
+            if is_open and covers(self._keeper.terms_of(id, checkout.feature)[0], version):
                 return checkout
         return None
 
     def join(self, checkout: Checkout, client: ClientFields, details: Details) -> Held:
         """Have one more program use a checkout; returns it with that program's token.
 
-        A request that comes twice counts as two programs. The seat lasts longer for it, no more.
+        A request that comes twice counts as two programs, until one has been silent too long.
         """
         self._grants.renew(checkout)
-        token = self._admit(checkout, client, details)
+        self._admitted += 1
+        token = self._admit(checkout, client, details, self._admitted)
         return Held(checkout.id, checkout.feature, checkout.count, token, checkout.granted_at_s)
 
     def find(self, token: str) -> Checkout | None:
-        """The checkout that a program uses beside others, by its own token."""
+        """The checkout that a program uses beside others, by the token of its heartbeat."""
         id = self._ids.get(token)
-        return self._grants.record.get(id) if id is not None else None
+        if id is None:
+            return None
+        self.users[id].tokens[token] = self._clock.now()
+        return self._grants.record.get(id)
 
     def token(self, checkout: Checkout, fields: TokenFields) -> str:
         """The new token for a program with an older one; empty if that is for another checkout."""
@@ -170,7 +189,9 @@ class Sharing:
         if not self._uses(checkout, fields):
             return ""
         self.recognize(checkout)
-        return self._admit(checkout, fields.client, fields.details)
+        # A heartbeat that is repeated gets the same token, and counts as one program.
+        number = zlib.crc32(f"{fields.server} {fields.incarnation}".encode())
+        return self._admit(checkout, fields.client, fields.details, number)
 
     def belongs(self, checkout: Checkout, fields: TokenFields) -> bool:
         """Whether a token is for a checkout, and not for another one with the same id."""
@@ -189,8 +210,7 @@ class Sharing:
         self.recognize(checkout)
         users = self.users.setdefault(checkout.id, _Users(known=False))
         if token in users.tokens:
-            users.tokens.discard(token)
-            del self._ids[token]
+            del users.tokens[token], self._ids[token]
         else:
             users.first = False
         if users.first or users.tokens or not users.known:
@@ -208,6 +228,18 @@ class Sharing:
             if (checkout := record.get(id)) is not None:
                 self._uncounted.remove(id)
                 self._update_offer(checkout, self.users[id])
+        if now >= self._pruned_s + _PRUNE_S:
+            self._pruned_s = now
+            self._prune(now - expiry(0.0, self._grants.state.relied_s, self._grants.state.drift))
+
+    def _prune(self, before_s: float) -> None:
+        """Give the places of programs that were last heard before a time to others."""
+        for token, id in list(self._ids.items()):
+            users, checkout = self.users[id], self._grants.record.get(id)
+            if checkout is not None and users.tokens[token] < before_s:
+                del users.tokens[token], self._ids[token]
+                users.known = False  # It may only be asleep, and come back by its token.
+                self._update_offer(checkout, users)
 
     # -- duplicates -------------------------------------------------------------------------
 
@@ -230,6 +262,8 @@ class Sharing:
             or (right and right.proved)
         ):
             return []
+        if self.is_released(checkout):
+            return []
         elsewhere = self._offers.elsewhere(users.group)
         found = sorted(offer for offer in elsewhere if users.retired or offer.server < self._server)
         own = self.seat(users.group, users.names, None)
@@ -245,10 +279,17 @@ class Sharing:
 
     # -- bookkeeping ------------------------------------------------------------------------
 
+    def _has_room(self, checkout: Checkout, users: _Users) -> bool:
+        return len(users.tokens) + users.first < self._limit(checkout.feature)
+
+    def _is_open(self, checkout: Checkout, users: _Users) -> bool:
+        """Whether one more program may join a checkout."""
+        is_closed = users.retired or checkout.id in self._uncounted or self.is_released(checkout)
+        return self._has_room(checkout, users) and not is_closed
+
     def _update_offer(self, checkout: Checkout, users: _Users) -> None:
         """Offer a checkout to its group as long as it has room for one more program."""
-        has_room = len(users.tokens) + users.first < self._limit(checkout.feature)
-        if not has_room or users.retired or checkout.id in self._uncounted:
+        if not self._is_open(checkout, users):
             self._offers.discard(users.group, checkout.id)
         elif users.group and checkout.id not in self._offers.ids(users.group):
             self._offers.add(users.group, checkout.id)
@@ -261,9 +302,11 @@ class Sharing:
             for token in users.tokens:
                 del self._ids[token]
 
-    def _admit(self, checkout: Checkout, client: ClientFields, details: Details) -> str:
+    def _admit(
+        self, checkout: Checkout, client: ClientFields, details: Details, number: int
+    ) -> str:
+        """Make the token of a program; empty if the seat has no room for it."""
         users = self.users.setdefault(checkout.id, _Users(known=False))
-        self._admitted += 1
         # Programs may say the same of themselves, and still need tokens of their own. Older servers
         # know them by the names of the first one, as it spells them.
         name, user, host, pid, app = client
@@ -276,10 +319,13 @@ class Sharing:
             checkout.count,
             self._server,
             self._grants.incarnation,
-            (f"{name}+{self._admitted}", user, host, pid, app),
+            (f"{name}+{number}", user, host, pid, app),
             details,
         )
-        users.tokens.add(token)
+        is_counting = checkout.id in self._uncounted
+        if not (token in users.tokens or is_counting or self._has_room(checkout, users)):
+            return ""
+        users.tokens[token] = self._clock.now()
         self._ids[token] = checkout.id
         self._update_offer(checkout, users)
         return token

@@ -25,7 +25,6 @@ from licraft.server.seats.grants import MAX_CHECKOUTS, Grants
 from licraft.server.seats.offers import Offer
 from licraft.server.seats.owners import is_named
 from licraft.server.seats.quota_claims import LOCAL
-from licraft.server.seats.token_fields import ClientFields
 from licraft.server.seats.waiters import Order, Standing, Waiter
 from licraft.wire import CheckoutRequest, Problem
 
@@ -83,7 +82,7 @@ class Standings:
             return wish.parts[0], self._admission.denial(Code.OVERLOADED, wish.parts[0])
         found = []
         for part in wish.parts:
-            request = self._with_id(part, wish.client)
+            request = self._with_id(part, attempt)
             way = self._admission.admit(
                 request,
                 wish.client,
@@ -107,9 +106,12 @@ class Standings:
     def _in_service(self, feature: str) -> int:
         return self._here.state.table.features[feature].deployed
 
-    def _with_id(self, request: CheckoutRequest, client: ClientFields) -> CheckoutRequest:
+    def _with_id(self, request: CheckoutRequest, attempt: Attempt) -> CheckoutRequest:
         """Give a request the id that its checkout would get now."""
         id, job, feature = request.id or "", request.booking, request.feature
+        client = attempt.wish.client
+        if feature in attempt.lent:
+            return structs.replace(request, id=attempt.lent[feature])
         if job and self._steps.has_booked(job, feature):
             id = self._steps.id_for(job, id)
         if not is_named(client):
@@ -122,7 +124,7 @@ class Standings:
         Before a denial it asks every server: an offer may be on its way.
         """
         offers = list(way.offers)
-        if attempt.is_last and not attempt.timeouts.resumes:
+        if attempt.rechecks and not attempt.timeouts.resumes:
             servers = [server.name for server in self._here.state.servers.values() if server.acts]
             offers += [Offer(server, group, 0) for group in way.groups for server in servers]
         return tuple(offer for offer in offers if offer not in attempt.tried)
@@ -177,7 +179,7 @@ class Standings:
     ) -> Standing:
         """The standing of a wish in the queue of one of its features."""
         if len(ways) > 1 or (room.blocker is not None and _has_several_quotas(ways[0][1])):
-            kind = LOCAL + repr([(r.feature, r.count, w.demand and w.demand.keys) for r, w in ways])
+            kind = LOCAL + repr([_needs(*each) for each in ways])
             ahead = self._grants.waiting.claims.ahead(kind, self.order(attempt.waiter, request))
             if ahead >= _MOVING * max(each.count for each, _ in ways):
                 room = Room((kind,), kind, room.reason)
@@ -204,6 +206,13 @@ class Standings:
             for request, way in ways
             for group in way.groups
         )
+
+
+def _needs(request: CheckoutRequest, way: Way) -> tuple[object, ...]:
+    """What a request needs; it is equal for requests that are served or blocked alike."""
+    demand = way.demand
+    quotas = demand and (demand.keys, demand.limits, demand.version, demand.proofs)
+    return request.feature, request.count, request.booking, way.takes, quotas
 
 
 def _has_several_quotas(way: Way) -> bool:

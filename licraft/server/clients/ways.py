@@ -47,6 +47,8 @@ class Way:
     groups: tuple[str, ...] = ()
     offers: tuple[Offer, ...] = ()
     share_group: str = ""
+    freed: int = 0
+    """The seats that the replaced checkout frees in the quotas of `demand`."""
 
 
 PLAIN = Way(Does.TAKES, takes=True)

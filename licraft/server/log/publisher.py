@@ -27,7 +27,7 @@ class Table(Protocol):
     """The keys that have changed since they were last published."""
 
     def all_keys(self) -> Iterable[str]:
-        """The keys that have a value now."""
+        """The keys that have a value now, in memory or in the replicated state."""
         ...
 
     def command(self, keys: Sequence[str]) -> Command | None:
@@ -58,7 +58,7 @@ class Publisher:
             self._incarnation = 0
             changed.clear()
             return
-        if incarnation != self._incarnation:  # The state has nothing from this start yet.
+        if incarnation != self._incarnation:  # Changes were dropped until now.
             self._incarnation = incarnation
             changed.update(dict.fromkeys(self._table.all_keys()))
         if self._committing or not changed:

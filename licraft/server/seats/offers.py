@@ -86,8 +86,8 @@ class Offers:
         ]
 
     def all_keys(self) -> Iterable[str]:
-        """The groups to which this server offers seats."""
-        return self._ids
+        """The groups to which this server offers seats, or did when they were last published."""
+        return [*self._ids, *self._published()]
 
     def command(self, keys: Sequence[str]) -> OfferSeats | None:
         """The command that publishes or withdraws the offers to some groups."""

@@ -21,6 +21,8 @@ from licraft.server.seats.waiters import Order, Waiter, insert, rank, remove
 
 LOCAL = "+"
 """The prefix of quotas that concern only this server, and are not published."""
+LIMIT = "<="
+"""Separates the key of a limit's count from its maximum, in the name of its quota."""
 _RANKS = (1, 2, 3, 4, 5, 6, 7, *(2**power for power in range(3, 21)))
 
 
@@ -67,8 +69,8 @@ class QuotaClaims:
         return sum(size * n for size, n in sizes if n and (fits is None or fits(size)))
 
     def all_keys(self) -> Iterable[str]:
-        """The quotas that are claimed here."""
-        return self._claims
+        """The quotas that are claimed here, or were when they were last published."""
+        return [*self._claims, *self._replicated.state.servers[self._server].quota_turns]
 
     def command(self, keys: Sequence[str]) -> NoteWaiters | None:
         """The command that publishes the claims on some quotas, if their samples have changed."""

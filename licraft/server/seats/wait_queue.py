@@ -3,8 +3,9 @@
 All have a turn in one order (see `places`). Those that need only seats are *ready*: `Grants.serve`
 gives them seats in that order, and the server borrows for them. The others are *blocked*, by a
 limit for example, and hold up nobody. They stand in one line for each blocker. After a change only
-the first of a line is reviewed, and the next one only if the first has moved on. So the work for
-an event does not grow with the length of the queue.
+the first of a line is reviewed, and the next one only if the first has moved on. Each user may have
+a limit, and so a line, of their own: those are reviewed when their count changes, and otherwise a
+few at a time. So the work for an event does not grow with the length of the queue.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from licraft.server.log.replicated_state import ReplicatedState
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.owners import may_have_place
 from licraft.server.seats.places import FIRST, Places, turn
-from licraft.server.seats.quota_claims import QuotaClaims
+from licraft.server.seats.quota_claims import LIMIT, LOCAL, QuotaClaims
 from licraft.server.seats.token_fields import ClientFields
 from licraft.server.seats.waiters import Order, Standing, Timeouts, Waiter, insert, nothing, remove
 
@@ -36,6 +37,8 @@ _KEPT_S = 2.0
 """How long the place of a client is kept between two of its requests."""
 _REVIEWS = 200
 """The most requests that one tick reviews."""
+_SWEPT = 20
+"""How many limits one tick reviews for rare changes, such as the end of a booking."""
 _SETTLE_S = 0.5
 """Enough time for a server to tell the others of its requests by a borrow, and to get seats."""
 
@@ -51,7 +54,8 @@ class WaitQueue:
         """Those of the queues that may have requests or a borrow (see `busy_queues`)."""
         self.places = Places()
         self.claims = QuotaClaims(server, replicated)
-        self._blocked: dict[Hashable, list[Waiter]] = {}
+        self._blocked: dict[str, dict[Hashable, list[Waiter]]] = {}
+        """The lines by the key of the limit that blocks them, or by "", and then by blocker."""
         self._groups: dict[str, dict[Hashable, list[Waiter]]] = {}
         self._by_deadline: list[Waiter] = []
         """The requests in a line that are not overdue."""
@@ -61,6 +65,8 @@ class WaitQueue:
         self._serial = 0
         self._unreviewed: deque[Waiter] = deque()
         self._unreviewed_lines: deque[list[Waiter]] = deque()
+        self._unswept: deque[str] = deque()
+        self._touched: dict[str, None] = {}
         self._reviewed_index = -1
 
     def queue(self, feature: str) -> FeatureQueue:
@@ -211,6 +217,13 @@ class WaitQueue:
             if first is not None:
                 self.confirm(first)
 
+    def touch(self, quotas: Iterable[str]) -> None:
+        """Have the next tick review the requests that these quotas block."""
+        self._reviewed_index = -1
+        for quota in quotas:
+            if (key := quota.partition(LIMIT)[0]) in self._blocked:
+                self._touched[key] = None
+
     def has_group(self, group: str) -> bool:
         """Whether a request of a group waits here."""
         return group in self._groups
@@ -233,7 +246,14 @@ class WaitQueue:
         lines = self._unreviewed_lines
         if not lines and self._reviewed_index != state.index:
             self._reviewed_index = state.index
-            lines += [*self._blocked.values(), *(queue.ready for queue in self.busy.values())]
+            self._unswept = self._unswept or deque(self._blocked)
+            self._touched[""] = None
+            lines += (queue.ready for queue in self.busy.values())
+        if not self._unreviewed and len(lines) < _REVIEWS:
+            swept = [self._unswept.popleft() for _ in range(min(_SWEPT, len(self._unswept)))]
+            for key in self._touched | dict.fromkeys(swept):
+                lines += self._blocked.get(key, {}).values()
+            self._touched.clear()
         for _ in range(_REVIEWS):
             if self._unreviewed:
                 self._review_for_new_rules(self._unreviewed.popleft())
@@ -285,7 +305,7 @@ class WaitQueue:
             queue.wanted += standing.count
             queue.unasked.add(waiter)
         else:
-            waiter.line = self._blocked[standing.blocker]
+            waiter.line = self._blocked[_limit_of(standing)][standing.blocker]
         if has_timer:
             self._start_timer(waiter)
 
@@ -305,7 +325,7 @@ class WaitQueue:
         for group, kind in standing.groups:
             yield self._groups.setdefault(group, {}).setdefault(kind, [])
         if standing.blocker is not None:
-            yield self._blocked.setdefault(standing.blocker, [])
+            yield self._blocked.setdefault(_limit_of(standing), {}).setdefault(standing.blocker, [])
             return
         yield queue.ready
         if standing.overtakes:
@@ -317,21 +337,18 @@ class WaitQueue:
         for line in self._lines_of(waiter, queue):
             remove(line, waiter)
         for group, kind in standing.groups:
-            if not self._groups[group][kind]:
-                del self._groups[group][kind]
-            if not self._groups[group]:
-                del self._groups[group]
+            _drop_if_empty(self._groups, group, kind)
         if standing.blocker is None:
             queue.wanted -= standing.count
             queue.unasked.discard(waiter)
-        elif not waiter.line:
-            del self._blocked[standing.blocker]
+        else:
+            _drop_if_empty(self._blocked, _limit_of(standing), standing.blocker)
         waiter.line = None
 
     def _unlist(self, waiter: Waiter) -> None:
         del self.queue(waiter.standing.feature).waiters[waiter]
         self.claims.remove(waiter)
-        self._reviewed_index = -1  # Its claims may have blocked others.
+        self.touch(waiter.standing.quotas)  # Its claims may have blocked others.
 
     def _start_timer(self, waiter: Waiter) -> None:
         if waiter.timeouts.deadline_s <= self._clock.now():
@@ -345,6 +362,21 @@ class WaitQueue:
             del overdue[waiter]
         else:
             del self._by_deadline[bisect_left(self._by_deadline, _deadline(waiter), key=_deadline)]
+
+
+def _limit_of(standing: Standing) -> str:
+    """The key of the limit that blocks a request; empty if something else does."""
+    key, is_limit, _ = standing.quotas[0].partition(LIMIT) if standing.quotas else ("", "", "")
+    return key if is_limit and not key.startswith(LOCAL) else ""
+
+
+def _drop_if_empty(
+    lines: dict[str, dict[Hashable, list[Waiter]]], key: str, kind: Hashable
+) -> None:
+    if not lines[key][kind]:
+        del lines[key][kind]
+    if not lines[key]:
+        del lines[key]
 
 
 def _deadline(waiter: Waiter) -> tuple[float, int]:
