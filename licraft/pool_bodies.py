@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypedDict
 
 from msgspec import Meta, Struct
 
@@ -161,3 +161,15 @@ class AuditView(Struct):
     count: int
     sha256: str
     records: list[AuditLine]
+
+
+class WaitingFor(TypedDict, total=False):
+    """The numbers of waiting requests, by what they wait for; zeros are left out."""
+
+    # Not a map, because the OpenAPI generator's C code does not compile with two maps in one body.
+    seats: int
+    limit: int
+    reservation: int
+    hours: int
+    booking: int
+    version: int

@@ -11,7 +11,7 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from licraft.pool_bodies import AskNote, Concern
+from licraft.pool_bodies import AskNote, Concern, WaitingFor
 from licraft.pool_bodies import AuditLine as AuditLine
 from licraft.pool_bodies import AuditView as AuditView
 from licraft.proof_texts import Proof as Proof
@@ -383,7 +383,7 @@ class FeatureView(Struct):
     overdrawn: int = 0  # the seats in use above the licensed ones, by the overdraft
     versions: list[VersionView] = []  # the oldest first; empty unless there are several
     pool_waiting: int | None = None  # at all servers; None while one is of an earlier release
-    waiting_for: dict[str, int] = {}  # the requests that this server knows of, by `WaitReason`
+    waiting_for: WaitingFor = {}  # the requests that this server knows of
     wanted: int = 0  # the seats that they ask for, unless they are held back
 
 

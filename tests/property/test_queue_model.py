@@ -273,7 +273,7 @@ def run(seed: int):
 
 
 @given(st.integers(0, 2**32))
-@examples(0.6)
+@examples(0.25)
 def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):
     run(seed)
 

@@ -29,7 +29,7 @@ from licraft.core.table import FeatureSeats
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate
 from licraft.licensing.license_file import write_license_file
-from licraft.server.clients import obtaining
+from licraft.server.clients.standings import Standings
 from licraft.server.log.server_lease import ServerLease
 from licraft.testing import InProcessPool
 from licraft.testing.loop import VirtualLoop
@@ -421,6 +421,16 @@ def play(story: Callable[[VersionMachine], None]):
         pool.teardown()
 
 
+_ways = Standings.ways
+
+
+def ways_from_before_the_wait(self, attempt):
+    """A request that needed no right when it arrived is not admitted again."""
+    first = vars(attempt).setdefault("first_ways", _ways(self, attempt))
+    is_plain = isinstance(first, list) and all(way.demand is None for _, way in first)
+    return first if is_plain else _ways(self, attempt)
+
+
 MUTANTS = [
     Mutation(
         "another policy forgets versions",
@@ -444,7 +454,7 @@ MUTANTS = [
     ),
     Mutation(
         "who waits when an older version comes gets its seat",
-        {(obtaining, "_is_ready"): lambda attempt, request, way: True},
+        {(Standings, "ways"): ways_from_before_the_wait},
         scenario=partial(play, somebody_waits),
     ),
     Mutation(

@@ -128,7 +128,7 @@ MUTANTS = [
     Mutant(
         "a heartbeat is not forwarded",
         {(RemoteSeats, "renew"): _renews_without_asking},
-        first_seed=2,
+        first_seed=8,
         killed_by="over-issued",
     ),
     Mutant(

@@ -187,7 +187,7 @@ OF_CLIENTS = [
         80,
         UNHEARD,
         scenario=a_late_renewal_gives_no_more_time,
-        first_seed=52,
+        first_seed=7,
     ),
     Mutation(
         "the client counts a grant from its answer",
@@ -207,7 +207,7 @@ OF_CLIENTS = [
         {(Tenure, "at"): never_over},
         40,
         PROGRAMS,
-        first_seed=11,
+        first_seed=12,
     ),
     Mutation(
         "the client relies on what it has given back",
@@ -229,6 +229,7 @@ OF_THE_TABLE = [
         {("licraft.server.log.replicated_state", "apply"): renewed_though_down},
         40,
         {**FULL, "servers": 3, "faults": ("pause", "isolate", "absent"), "calm_s": 5.0},
+        first_seed=8,
     ),
     Mutation(
         "a source gives one seat more than it has",
@@ -260,7 +261,7 @@ OF_THE_TABLE = [
         {(ElectionGuards, "_SyncObj__connectedToAnyone"): stands_unasked},
         30,
         {**FLAPPING, "duration_s": 240.0},
-        first_seed=13,
+        first_seed=10,
     ),
     Mutation(
         "each server that grants a pre-vote begins an election",

@@ -358,7 +358,7 @@ OF_SERVERS = [
         {(LeaseTerm, "runs"): no_lease},
         30,
         {"faults": ("isolate",), "servers": 3, "calm_s": 15.0},
-        first_seed=9,
+        first_seed=8,
     ),
     Mutation(
         "acts before it has caught up",
@@ -382,7 +382,7 @@ OF_SERVERS = [
         {("licraft.server.leader", "down_due"): hasty_down},
         80,
         {**CROWDED, "faults": ("cut off",), "drift": 0.01, "calm_s": 30.0},
-        first_seed=46,
+        first_seed=22,
     ),
     Mutation(
         "designates a server as down though it has renewed its lease",
@@ -400,7 +400,7 @@ OF_SERVERS = [
             "faults": ("given up",),
         },
         scenario=a_late_designation_takes_no_seat_from_a_client,
-        first_seed=15,
+        first_seed=11,
     ),
     Mutation(
         "reclaims without waiting",
@@ -425,7 +425,7 @@ OF_SERVERS = [
             "revives": True,
             "calm_s": 15.0,
         },
-        first_seed=10,
+        first_seed=8,
     ),
     Mutation(
         "believes any record",
@@ -451,7 +451,7 @@ OF_SERVERS = [
         {("licraft.server.log.replicated_state", "apply"): apply_again},
         40,
         {"faults": ("bad log",), "servers": 3},
-        first_seed=9,
+        first_seed=8,
     ),
     Mutation(
         "believes that all clocks run alike",
@@ -476,14 +476,14 @@ OF_SERVERS = [
         {(Failover, "heartbeat"): heartbeat_in_one_step},
         40,
         NAPS,
-        first_seed=27,
+        first_seed=10,
     ),
     Mutation(
         "a client confirms though its time is over",
         {(Client, "_confirms"): lambda self, hold: True},
         40,
         NAPS,
-        first_seed=13,
+        first_seed=12,
     ),
     Mutation(
         "adopts twice",
@@ -498,7 +498,7 @@ OF_SERVERS = [
         20,
         {**MOVES, "faults": ("down twice",), "stays": (1.0, 5.0), **DENSE, "duration_s": 240.0},
         scenario=a_late_adoption_takes_no_seat_from_a_client,
-        first_seed=8,
+        first_seed=9,
     ),
     Mutation(
         "keeps what was adopted while it was down",
@@ -508,7 +508,7 @@ OF_SERVERS = [
         },
         10,
         MOVES,
-        first_seed=10,
+        first_seed=8,
     ),
     Mutation(
         "has the seats before the authorization",
@@ -562,7 +562,7 @@ OF_SERVERS = [
         {(Grants, "expire"): expire_what_leaves},
         40,
         {**MOVES, "faults": ("bad log",), "calm_s": 2.0, "wanders": 0.5, "heartbeats": LAZY},
-        first_seed=8,
+        first_seed=26,
     ),
     Mutation(
         "grants the seats of what is being handed over",
@@ -576,7 +576,7 @@ OF_SERVERS = [
         30,
         FORGETTING,
         scenario=an_old_token_takes_no_seat_from_a_client,
-        first_seed=25,
+        first_seed=17,
     ),
     Mutation(
         "forgets at once what moved before it led",

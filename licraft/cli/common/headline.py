@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -43,7 +44,8 @@ def waiting(feature: FeatureView) -> int:
 
 def held_back(feature: FeatureView) -> int:
     """The requests that wait for a limit, for opening hours or for their booking."""
-    return sum(feature.waiting_for.get(reason, 0) for reason in HELD_BACK)
+    requests = cast("dict[str, int]", feature.waiting_for)
+    return sum(requests.get(reason, 0) for reason in HELD_BACK)
 
 
 def used(feature: FeatureView) -> int:

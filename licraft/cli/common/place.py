@@ -42,7 +42,7 @@ def reason_text(reason: str) -> str:
     return _REASONS.get(reason or WaitReason.SEATS, reason)
 
 
-def reasons_text(requests: Mapping[str, int]) -> str:
+def reasons_text(requests: Mapping[str, object]) -> str:
     """Numbers of waiting requests by their reason."""
     return ", ".join(f"{reason_text(reason)}: {count}" for reason, count in requests.items())
 

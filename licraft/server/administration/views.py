@@ -7,6 +7,7 @@ from collections.abc import Awaitable
 from dataclasses import asdict
 from datetime import date
 from operator import itemgetter
+from typing import cast
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from licraft.licensing.codes import code_view
 from licraft.monitoring.audit_changes import decode_change
 from licraft.monitoring.client_names import shown
 from licraft.monitoring.rules import RuleList
+from licraft.pool_bodies import WaitingFor
 from licraft.server.administration.kept_seats import KeptSeats
 from licraft.server.administration.trouble import Trouble
 from licraft.server.clients.answers import Answers, license_fault
@@ -242,7 +244,7 @@ class Views:
             overdraft=seats.overdraft,
             overdrawn=seats.overdrawn(used),
             pool_waiting=sum(by_reason.values()) if all_report(state) else None,
-            waiting_for=by_reason,
+            waiting_for=cast(WaitingFor, by_reason),
             wanted=wanted_seats(counts),
             versions=self._versions(seats, used),
         )
