@@ -40,7 +40,6 @@ HOT = """
     licraft/server/seats/places.py
     licraft/server/seats/record_log.py
     licraft/server/seats/tokens.py
-    licraft/server/seats/wait_counts.py
     licraft/server/seats/wait_queue.py
     licraft/server/seats/waiters.py
 """

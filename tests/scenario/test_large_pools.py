@@ -3,6 +3,8 @@
 import asyncio
 from collections import Counter
 
+import pytest
+
 from licraft.core.commands import Command, Release
 from licraft.server.administration.history import PER_LONG, STEP_S
 from licraft.server.log.proposer import Proposer
@@ -18,6 +20,7 @@ def names(count: int = FEATURES) -> list[str]:
     return [f"cad-{number:04}" for number in range(count)]
 
 
+@pytest.mark.plain
 async def test_a_tick_looks_at_some_of_the_features_and_soon_at_all(monkeypatch):
     looked_at = []
     tick = Borrower._see_to
