@@ -95,7 +95,7 @@ class ReleasedSeats:
                 await self._here.engine.ask(server, body, _ANSWER_S)
                 return
             except PeerUnreachable:
-                await asyncio.sleep(_ANSWER_S)
+                await asyncio.sleep(_ANSWER_S)  # An unconnected peer fails at once.
 
     def _note(self, release: _Release) -> None:
         former = self._grants.former

@@ -142,7 +142,7 @@ class RemoteSeats:
             join = self._join_of(offer.group, request, attempt.wish.client, attempt.wish.term)
             reply = await self._ask(offer.server, join)
             while reply.pending and self._here.now() < until_s:
-                await asyncio.sleep(_AGAIN_S)
+                await asyncio.sleep(_AGAIN_S)  # The other request needs a commit or a borrow.
                 reply = await self._ask(offer.server, join)
             if reply.shared is not None:
                 got = Got(request, reply.shared, Does.SHARES, offer.server)
