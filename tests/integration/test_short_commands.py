@@ -43,6 +43,13 @@ def test_exec_loads_no_client_for_a_short_command(pool, wait):
     assert (len(alpha.calls(GRANT)), len(alpha.calls(CHECKIN)), alpha.granted) == (1, 1, {})
 
 
+def test_the_first_request_of_exec_does_not_stay_in_the_queue_behind_a_proxy(pool):
+    """Otherwise it would be listed beside the client's request, and later get an unused seat."""
+    assert run(pool, "exec", "cad", "--wait", "1h", "--", "true")[0] == 0
+    (first,) = pool.members[0].calls(GRANT)
+    assert 0 < first["wait"] <= 2
+
+
 def test_free_loads_no_client(pool):
     check = {"feature": "cad", "count": 1, "granted": True, "unused": 7, "waiting": 0}
     for server in pool.members:

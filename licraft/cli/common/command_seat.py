@@ -28,6 +28,8 @@ ALONE_S = 0.9
 """After so long the client takes over."""
 FREE_S = 0.3
 """Free seats are granted within this time."""
+FIRST_WAIT_S = 2.0
+"""The longest wait of the first request: a proxy may keep it open after the command hangs up."""
 CHECKIN_S = 1.5
 """How long the first server may take for a checkin."""
 _LEAST_HEARTBEAT_S = 3.0
@@ -75,18 +77,19 @@ class CommandSeats:
     def ask_first(self, wait_s: float) -> None:
         """Ask the first server for one feature, for a moment, unless this machine may have it.
 
-        If the seats are to be waited for, the client does so with the same request.
+        If the command has to wait, the client repeats the request with the same id.
         """
         if len(self._wanted) > 1 or has_seats():
             return
         id = os.urandom(16).hex()
         ((feature, count),) = self._wanted.items()
         wish = {"feature": feature, "count": count, "version": self._version}
+        wait_s = min(wait_s, FIRST_WAIT_S)
         reply = ask(
             self._pool,
             "POST",
             "/v1/authorizations",
-            {**wish, **_booking(), "id": id, "client": self._program, "wait": min(wait_s, 60.0)},
+            {**wish, **_booking(), "id": id, "client": self._program, "wait": wait_s},
             FREE_S if wait_s else ANSWER_S,
         )
         if reply is not None:
