@@ -80,6 +80,7 @@ class Sharing:
         self._clock = clock
         self.users: dict[str, _Users] = {}
         """The programs of each checkout that may be shared."""
+        grants.watched, grants.on_end = self.users, self._forget
         self._ids: dict[str, str] = {}
         self._uncounted: set[str] = set()
         """The checkouts that are offered once their programs are counted."""
@@ -131,7 +132,7 @@ class Sharing:
         names = self.names(checkout.feature, client)
         if not names:
             return
-        self._forget(checkout.id)  # An earlier checkout may have had the same id.
+        self._forget(checkout.id)  # It may have programs from before it could be offered.
         group = self.group(checkout.feature, checkout.count, names)
         users = self.users[checkout.id] = _Users(known, names, group)
         if not known and self._limit(checkout.feature) < inf:
@@ -220,10 +221,8 @@ class Sharing:
         return False
 
     def tick(self) -> None:
-        """Forget the users of checkouts that are over, and offer those that are counted now."""
+        """Offer the checkouts whose programs are all counted now, and drop silent programs."""
         record, now = self._grants.record, self._clock.now()
-        for id in [id for id in self.users if record.get(id) is None and not record.is_leaving(id)]:
-            self._forget(id)
         for id in [id for id in self._uncounted if now >= self.users[id].counted_s]:
             if (checkout := record.get(id)) is not None:
                 self._uncounted.remove(id)

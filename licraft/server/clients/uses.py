@@ -77,7 +77,7 @@ class Uses:
             self.sharing.recognize(checkout)
 
     def tick(self, *, drains: bool) -> None:
-        """Free lingering seats whose time is over, and forget who does not share any more."""
+        """Free the lingering seats that have expired, and update the offers of shared ones."""
         self.lingering.tick(drains=drains)
         self.sharing.tick()
         self._scan()

@@ -8,7 +8,7 @@ by later ones for a single seat.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 
 from licraft.clock import Clock
 from licraft.core.borrowing import most_in_use
@@ -85,6 +85,9 @@ class Grants:
         self.pass_on: Callable[[FeatureQueue], bool] = lambda _: False
         # Puts the seats of a step that is over back into its job's booking (see `Steps`).
         self.put_back: Callable[[Checkout], None] = lambda _: None
+        # Is called when a checkout with one of the `watched` ids leaves the record (see `Sharing`).
+        self.on_end: Callable[[str], None] = lambda _: None
+        self.watched: Container[str] = ()
         # Sends the event that a client waits for a feature (see `PoolQueue`).
         self.announce: Callable[[Waiter], None] = lambda _: None
 
@@ -278,6 +281,8 @@ class Grants:
             self._changed_before.append(self.changed)
             self.changed = {}
         self.changed[id] = checkout
+        if checkout is None and id in self.watched:
+            self.on_end(id)
 
     def take_changes(self) -> list[dict[str, Checkout | None]]:
         """The changes of the record since this was last called, the oldest first."""
