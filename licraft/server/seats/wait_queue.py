@@ -130,11 +130,13 @@ class WaitQueue:
             if length >= (MAX_QUEUE if own < _FEW else MAX_PER_USER) or own >= MAX_PER_USER:
                 return False
             self._per_user[_user(waiter)] += 1
-        if waiter.line is not None:
+        is_resumed = waiter.line is not None
+        if is_resumed:
             self._stop_timer(waiter)
         waiter.timeouts, waiter.decision = timeouts, asyncio.get_running_loop().create_future()
-        self._file(waiter, standing, has_timer=False)
-        self._start_timer(waiter)
+        if is_resumed:
+            self._start_timer(waiter)
+        self._file(waiter, standing)
         return True
 
     def lift(self, waiter: Waiter) -> None:
@@ -279,15 +281,12 @@ class WaitQueue:
         queue = self.queues.get(waiter.standing.feature)
         return queue is not None and waiter in queue.waiters
 
-    def _file(self, waiter: Waiter, standing: Standing, *, has_timer: bool = True) -> None:
+    def _file(self, waiter: Waiter, standing: Standing) -> None:
         """Put a request where its new standing says."""
         order, old = self.order(waiter, standing.place), waiter.standing
         if waiter.line is not None and (standing, order) == (old, waiter.order):
             return
-        if has_timer:
-            self._stop_timer(waiter)
-        if waiter.line is not None:
-            self._leave_line(waiter)
+        self.lift(waiter)
         if self._is_listed(waiter):
             self._unlist(waiter)
             if old.feature != standing.feature and not (old.blocker or standing.blocker):
@@ -306,8 +305,7 @@ class WaitQueue:
             queue.unasked.add(waiter)
         else:
             waiter.line = self._blocked[_limit_of(standing)][standing.blocker]
-        if has_timer:
-            self._start_timer(waiter)
+        self._start_timer(waiter)
 
     def _pin(self, queue: FeatureQueue, waiter: Waiter) -> None:
         """Keep a feature's seats here for a moment, while a request gets those of another one.
