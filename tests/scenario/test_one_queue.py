@@ -6,6 +6,8 @@ import pytest
 
 from licraft.bookings import BookingRequest
 from licraft.clock import iso
+from licraft.licensing.codes import make_code, read_code
+from licraft.licensing.license_file import write_license_file
 from licraft.server.clients.standings import Standings
 from licraft.server.seats import wait_queue
 from licraft.testing import InProcessPool
@@ -16,6 +18,7 @@ from licraft.wire import (
     CheckoutsRequest,
     ClientInfo,
     PolicyRequest,
+    ServerRequest,
 )
 
 
@@ -224,3 +227,40 @@ async def test_a_step_without_a_client_id_may_use_its_request_id_again(pool):
             step = await ask(pool, "beta", "ann", 5.0, booking="7", id="step")
             await pool.checkin("beta", step.token)
             await pool.advance(0.5)
+
+
+async def test_a_request_for_a_newer_version_is_listed_and_holds_up_nobody(pool):
+    async with pool:
+        codes = [make_code(pool.key, feature="cad", count=1, version=v) for v in ("2025", "2026")]
+        text = write_license_file(None, 1, [read_code(code, [pool.key.public]) for code in codes])
+        await pool.server("alpha").install_license(text)
+        await pool.advance(1.0)
+        seat = await ask(pool, "alpha", "ann", version="2026")
+        waiting = ask(pool, "beta", "bob", 30.0, version="2026")
+        assert await listed(pool) == [("bob", "version")]
+        assert isinstance(await ask(pool, "gamma", "eve", version="2025"), Authorization)
+        await pool.checkin("alpha", seat.token)
+        assert isinstance(await asyncio.wait_for(waiting, 1.0), Authorization)
+
+
+async def test_a_claim_that_ends_while_the_pool_has_one_server_holds_up_nobody_later():
+    async with InProcessPool(2, ttl_s=12.0, raft=True) as pool:
+        await pool.install({"cad": 9})
+        await install(pool, "limit: cad, for: everyone, together: 1")
+        alpha, seat = pool.server("alpha"), await ask(pool, "alpha", "ann")
+        waiting = ask(pool, "alpha", "bob", 200.0)
+        await pool.advance(2.0)
+        await alpha.remove_server("beta")
+        while "beta" in alpha.state.servers:
+            await pool.heartbeat("alpha", seat.token)
+            await pool.advance(2.0)
+        pool.forget("beta")
+        await pool.checkin("alpha", seat.token)
+        await pool.checkin("alpha", (await waiting).token)
+        await pool.advance(1.0)
+        await alpha.add_server(
+            ServerRequest("gamma", "http://gamma.invalid:7700", "gamma.invalid:7800")
+        )
+        pool.join("gamma")
+        await pool.until(pool.serving, "gamma serves", within_s=90)
+        assert isinstance(await ask(pool, "gamma", "carl", 5.0), Authorization)

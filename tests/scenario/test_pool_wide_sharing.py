@@ -286,3 +286,31 @@ async def test_seats_linger_for_two_users_whose_requests_had_the_same_id(pool):
             request = CheckoutRequest("cad", id="job", client=ClientInfo(user, user, "ws1"))
             await pool.checkin("alpha", (await pool.checkout("alpha", request))[1].token)
         assert in_use(pool) == 2
+
+
+async def test_the_offer_of_a_seat_that_has_expired_is_withdrawn(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST)
+        await ask(pool, "beta", "1")
+        assert pool.server("beta").state.servers["beta"].offers
+        await pool.advance(TTL_S + 2.0)
+        assert pool.server("alpha").state.servers["beta"].offers == {}
+
+
+async def test_a_seat_that_returns_to_its_server_stays_for_a_program_that_joined_elsewhere(pool):
+    async with pool:
+        await pool.install({"cad": 1}, options=BY_HOST)
+        first = await ask(pool, "beta", "1")
+
+        async def move(old, new):
+            await pool.server(old).drain(old, on=True)
+            await pool.advance(0.5)
+            await renew(pool, new, first)
+            await pool.server(old).drain(old, on=False)
+            await pool.advance(0.5)
+
+        await move("beta", "gamma")
+        assert (await ask(pool, "gamma", "2")).id == first.id
+        await move("gamma", "beta")
+        await pool.checkin("beta", first.token)
+        assert (await ask(pool, "beta", "3", "node2")).code == "no_seats"

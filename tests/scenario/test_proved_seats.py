@@ -415,3 +415,18 @@ async def test_a_single_server_shows_the_new_key_as_released_ones_do():
         _, answer = await pool.checkout("alpha", CheckoutRequest("cad", nonce="n" * 22))
         shown = read_code(answer.proof.code, KEYS)
         assert vendor_of(shown, [pool.key.public, *KEYS]) == NEW.public.fingerprint
+
+
+@pytest.mark.parametrize("has_other_seats", [False, True])
+async def test_a_seat_that_is_shared_across_servers_is_proved_at_each(pool, has_other_seats):
+    async with pool:
+        shared = {"options": {"share": "host"}}
+        others = [code(pool, 2, CUSTOMER, **shared)] * has_other_seats
+        await install(pool, code(pool, 1, **shared), *others)
+        programs = [Program(pool, at=name) for name in pool.names]
+        for program in programs:
+            assert await program.starts()
+        assert len({program.seat.id for program in programs}) == 1
+        for program in programs:
+            assert await program.beats()
+        assert pool.server("alpha").grants.record.in_use["cad"] == 1, "heartbeats are forwarded"
