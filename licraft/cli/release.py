@@ -53,7 +53,7 @@ def release(
         what = f"{seats(sum(each.count for each in chosen), feature)} on {_host(chosen[0])}"
         if not no_wait:
             _wait_until_free(client, feature, released)
-    later = ": free once the program there has been told" if no_wait and released else ""
+    later = ": free once the program there has been notified" if no_wait and released else ""
     ids = [each.checkout for each in chosen]
     pool.print({"released": ids, "free": not later}, printable(f"released {what}{later}"))
 
@@ -105,7 +105,7 @@ def _wait_until_free(client: Client, feature: str, released: list[OwnSeat]) -> N
         if not has_said:
             say(f"waiting for the program's next heartbeat; if it is silent, about {ttl_s:.0f} s")
             has_said = True
-        time.sleep(_POLL_S)
+        time.sleep(_POLL_S)  # The seat is freed by a heartbeat of another program.
 
 
 def _host(seat: OwnSeat) -> str:

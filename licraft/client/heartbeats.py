@@ -422,7 +422,7 @@ class Renewer:
 
 
 def _tell_ask(hold: Hold, ask: AskNote) -> None:
-    """Tell the program once that a colleague asks for its seats, or that their time is near."""
+    """Notify the program once of a request for its seats, or of an approaching time limit."""
     if ask.id in hold.told_asks:
         return
     hold.told_asks.add(ask.id)

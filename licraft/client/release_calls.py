@@ -20,8 +20,8 @@ class AsyncReleaseCalls(AsyncPoolCalls):
     async def release_seat(self, checkout: str) -> OwnSeat:
         """Release a checkout of this client's user, if the pool's policy allows it.
 
-        Its seats are free when its program has been told, or its ttl has passed: pass a `wait` to
-        the next `checkout`. Raises Denied or InvalidRequest with the reason for a refusal.
+        Its seats are free when its program has been notified, or its ttl has passed: pass a `wait`
+        to the next `checkout`. Raises Denied or InvalidRequest with the reason for a refusal.
         """
         return await self._change("POST", _PATH, OwnSeat, ReleaseRequest(checkout, self.info.user))
 

@@ -185,7 +185,7 @@ class Hold:
         return 0.0 if tenure.ended else max(0.0, tenure.valid_until - self._clock())
 
     def limited(self, ends_in: float | None) -> None:
-        """Take note of the seconds until the time limit, which a server has just told."""
+        """Record the seconds until the time limit, as a server has just reported them."""
         self.ends_at = None if ends_in is None else self._clock() + ends_in
 
     def ends_in(self) -> float | None:

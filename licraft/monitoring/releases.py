@@ -20,7 +20,7 @@ class OwnSeat(Struct, frozen=True):
     """One of a user's checkouts.
 
     `refusal` says why the user may not release it, and is empty if they may. While it is
-    `releasing`, its seats stay in use until its program is told or its ttl has passed.
+    `releasing`, its seats stay in use until its program is notified or its ttl has passed.
     """
 
     checkout: str

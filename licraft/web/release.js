@@ -18,7 +18,7 @@ export function OwnSeats({ user }) {
     (one) => html`<p key=${one.checkout}>
       ${described(one)}${
         one.releasing
-          ? ": released, and free once its program has been told."
+          ? ": released, and free once its program has been notified."
           : html` <button aria-label=${`Release ${described(one)}`} onClick=${() => askToRelease(one)}>Release</button>`
       }
     </p>`,
@@ -33,7 +33,7 @@ function askToRelease(one) {
     const body = { checkout: one.checkout, user: user.value.trim() };
     await ask("v1/releases", { method: "POST", body });
     if (!myName()) setName(body.user);
-    return { said: `Released ${described(one)}. It is free once its program has been told.` };
+    return { said: `Released ${described(one)}. It is free once its program has been notified.` };
   };
   open(
     () => html`<${Change} title=${`Release ${described(one)}?`} does="Release" harm act=${act} anybody>

@@ -191,7 +191,7 @@ def test_a_user_releases_an_own_seat_where_the_policy_allows_it(look, pool):
     expect(page.get_by_role("dialog")).to_contain_text("belongs to bob, not yuri")
     page.get_by_label("Your user name").fill("bob")
     press(page, "Release")
-    expect(page.locator(".done")).to_contain_text("It is free once its program has been told")
+    expect(page.locator(".done")).to_contain_text("It is free once its program has been notified")
     assert "user bob (self-release)" in str(pool.get("beta", "/v1/audit"))
 
 

@@ -8,7 +8,7 @@ from support.processes import wait_for
 
 from page.browser import missing
 
-if reason := missing():
+if reason := missing():  # No browser is installed. The gate installs one, and fails on a skip.
     pytest.skip(reason, allow_module_level=True)
 
 from playwright.sync_api import expect

@@ -37,7 +37,7 @@ def check_out(
     grace_s: float = 0.0,
     id: str | None = None,
 ) -> Seats:
-    """Check out all seats or none; tell the user about a wait, and when a license expires."""
+    """Check out all seats or none; report a wait, and a license that expires soon."""
     logging.getLogger(ca_expiry.LOGGER).addHandler(_STDERR)
     on_waiting = say_place if wait_s and at_terminal() else None
     if on_waiting:

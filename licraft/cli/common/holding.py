@@ -37,7 +37,7 @@ def tell_end(feature: str, day: str | None, days: int | None) -> None:
 
 
 def tell_ask(seat: Seat, by: str, note: str) -> None:
-    """Tell people that a colleague asks for their seats."""
+    """Warn the user that a colleague asks for their seats."""
     say(f"{by} asks for your {seats_of(seat)}" + (f': "{note}"' if note else ""))
 
 

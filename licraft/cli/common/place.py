@@ -1,4 +1,4 @@
-"""Tells people their place in the queue, why they wait, and how long others have waited."""
+"""Describes a request's place in the queue, why it waits, and how long others have waited."""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ _AT_ONCE = 500
 
 
 class Queued(msgspec.Struct, array_like=True, gc=False):
-    """A request as servers tell it to each other; `who` is the id that its client has sent.
+    """A request as servers send it to each other; `who` is the id that its client has sent.
 
     The usual `reason` is not sent. Earlier releases send none, and ignore the others.
     """
@@ -186,7 +186,7 @@ class PoolQueue:
         return problem
 
     def announce(self, request: Waiter) -> None:
-        """Tell watchers that a request waits, at which place, and why."""
+        """Publish the event that a request waits, with its place and reason."""
         task = asyncio.get_running_loop().create_task(self._announce(request))
         self._announcing.add(task)
         task.add_done_callback(self._announcing.discard)

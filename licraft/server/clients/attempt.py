@@ -44,7 +44,7 @@ class Wish:
 
     @property
     def is_failover(self) -> bool:
-        """Whether it asks for new seats in place of a checkout that is gone."""
+        """Whether it asks for new seats to replace a checkout that is gone."""
         return self.reason is Reason.FAILOVER
 
 
@@ -85,7 +85,7 @@ class Attempt:
         self.rechecks = False
         """Whether it is about to be denied, and only checks that the grounds still hold."""
         self.ids: list[str] = []
-        """The checkouts that it gets or replaces: their rights are kept until this try is over."""
+        """The checkouts that it gets or replaces: their rights are kept until this try ends."""
         self.counted: set[str] = set()
         """Those of them for which a right was taken."""
         self.lent: dict[str, str] = {}

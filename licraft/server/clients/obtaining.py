@@ -77,7 +77,7 @@ class Obtaining:
         self._decisions = rules.decisions
 
     def tick(self) -> None:
-        """Review waiting requests, and tell the other servers of them and of seats to share."""
+        """Review waiting requests, and publish their claims and the offers of seats."""
         if self._rules.decisions != self._decisions:
             self._decisions = self._rules.decisions
             self._waiting.review_all()
@@ -191,7 +191,7 @@ class Obtaining:
                 self._denials.waits(as_sent(part))
             self._grants.announce(waiter)
         elif not (is_new or attempt.has_waited) and standing.reason in _NO_SEATS:
-            queue.denied = max(0, queue.denied - 1)  # Its last request ended, but its wait goes on.
+            queue.denied = max(0, queue.denied - 1)  # Its last request ended, but it still waits.
         attempt.has_waited = True
         decision = waiter.decision
         self._grants.serve(queue)

@@ -1,8 +1,8 @@
 """The checkouts that their users have released from elsewhere, until their holders know.
 
-A released checkout stays on record, and its seats in use, until its holder is told at a heartbeat
+A released checkout stays on record, and its seats in use, until a heartbeat notifies its holder
 or its ttl has passed. So the holder and its successor never use one seat at the same time. Every
-server is told of a release, because the next heartbeat may arrive at any of them.
+server learns of a release, because the next heartbeat may arrive at any of them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from licraft.server.log.here import Here
 from licraft.server.seats.grants import Grants
 
 QUESTION = b"release:"
-"""Tells another server of a `_Release`. Servers know this since version 4."""
+"""Sends a `_Release` to another server. Servers know this since version 4."""
 _ANSWER_S = 1.0
 _TTLS = 3
 """For how many ttls a release is pending: a restart gives a silent checkout a new one."""
@@ -60,7 +60,7 @@ class ReleasedSeats:
         return self._grants.former.is_over(_note_id(id, granted_at_s))
 
     async def release(self, id: str, granted_at_s: float) -> None:
-        """Release a checkout. Servers that do not answer soon are told in the background."""
+        """Release a checkout. Servers that do not answer soon are retried in the background."""
         release = _Release(id, granted_at_s)
         self._note(release)
         others = [name for name in self._here.state.servers if name != self._here.name]
@@ -84,7 +84,7 @@ class ReleasedSeats:
                 del self.pending[id]
 
     def close(self) -> None:
-        """Stop telling other servers."""
+        """Stop sending releases to other servers."""
         for task in self._sending:
             task.cancel()
 
@@ -106,7 +106,7 @@ class ReleasedSeats:
         former.write()
 
     def _close_to_others(self, id: str) -> None:
-        """Let no program join a released seat. One that lingers has no holder to be told."""
+        """Let no program join a released seat. One that lingers has no holder to notify."""
         record = self._grants.record
         if (
             lingering := record.get(id if id.startswith(LINGERING) else LINGERING + id)

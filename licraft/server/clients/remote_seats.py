@@ -83,7 +83,7 @@ class _Reply(msgspec.Struct, omit_defaults=True):
     pending: bool = False
     """Whether the server is about to have a seat for the group."""
     busy: bool = False
-    """Whether it cannot tell at the moment."""
+    """Whether the server is unreachable or out of service."""
     renewed: HeartbeatResult | None = None
 
 

@@ -293,7 +293,7 @@ class Rights:
             self._noting = self._here.proposer.submit(command)
 
     def _lacking_parts(self) -> Iterator[list[_Noted | None]]:
-        """For this server's checkouts and the pool's kept seats, some at a time: what they lack."""
+        """Yield the missing quota entries of checkouts and of kept seats, in batches."""
         for part in self._grants.record.parts():
             yield list(map(self._lacking, part))
         ids = iter(list(self._state.kept) if self._state.version >= 4 else ())
@@ -301,7 +301,7 @@ class Rights:
             yield list(map(self._lacking_kept, some))
 
     def _lacking_kept(self, id: str) -> _Noted | None:
-        """The note that the right of booked or offline seats lacks since a new policy."""
+        """The quota entry for booked or offline seats that a new policy has not counted yet."""
         kept = self._state.kept.get(id)
         if kept is None or not kept.count or self._state.rights.held.get(id, _NONE).keys:
             return None

@@ -40,7 +40,7 @@ _REVIEWS = 200
 _SWEPT = 20
 """How many limits one tick reviews for rare changes, such as the end of a booking."""
 _SETTLE_S = 0.5
-"""Enough time for a server to tell the others of its requests by a borrow, and to get seats."""
+"""Enough time for a server to commit a borrow for its requests, and to get seats."""
 
 
 class WaitQueue:
@@ -180,7 +180,7 @@ class WaitQueue:
     # -- denials ----------------------------------------------------------------------------
 
     def deny_overdue(self, queue: FeatureQueue, limit_s: Callable[[Waiter], float]) -> None:
-        """Deny the requests whose time is over; `limit_s` says when that is for a ready one."""
+        """Deny the requests that have timed out; `limit_s` gives the timeout of a ready one."""
         now = self._clock.now()
         if now < queue.paused_until_s:
             return

@@ -84,7 +84,7 @@ class Waiter:
     set_aside: Callable[[], object] = nothing
     """Sets its seats aside when its turn has come."""
     decision: asyncio.Future[Code | None] = field(default_factory=_future)
-    """Ends a wait: with the code of a denial, or with None if the request should go on."""
+    """Ends a wait: with the code of a denial, or with None if the request should continue."""
     standing: Standing = field(default_factory=lambda: Standing("", 0, 0))
     timeouts: Timeouts = field(default_factory=lambda: Timeouts(0.0, 0.0, 0.0))
     order: Order = (0, 0.0, 0)
