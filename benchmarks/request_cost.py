@@ -2,9 +2,10 @@
 
 64 clients ask the leader of a pool of three for a seat, give it back, and ask again; then each
 keeps one and renews it. Beside it a server is asked that sends such answers without a look at the
-requests: no server of this kind can be quicker.
+requests: no server of this kind can be quicker. `--against` names the directory of another build of
+licraft, such as an earlier commit's `build/installed`, which takes its turns in the same run.
 
-Usage: python -m benchmarks.request_cost [--seconds 2] [--runs 5] [--json FILE]
+Usage: python -m benchmarks.request_cost [--seconds 2] [--runs 5] [--against DIR] [--json FILE]
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass
+from pathlib import Path
 from typing import cast
 
 import uvloop
@@ -74,7 +76,7 @@ def _answering() -> Iterator[Served]:
             process.kill()
 
 
-def measure(seconds: float, runs: int) -> dict[str, Cost]:
+def measure(seconds: float, runs: int, against: Path | None = None) -> dict[str, Cost]:
     """The cost of each kind of request, asked in turns."""
     costs: dict[str, list[tuple[float, float]]] = {}
     with ExitStack() as systems:
@@ -82,6 +84,9 @@ def measure(seconds: float, runs: int) -> dict[str, Cost]:
             "licraft": systems.enter_context(licraft(3)),
             "nothing but answers": systems.enter_context(_answering()),
         }
+        if against is not None:
+            environ = {"PYTHONPATH": str(against.resolve()), "PYTHONSAFEPATH": "1"}
+            asked = {"other build": systems.enter_context(licraft(3, environ=environ)), **asked}
         for _ in range(runs + 1):
             for system, served in asked.items():
                 for kind in ("a seat or its return", "a heartbeat"):
@@ -108,12 +113,13 @@ def main() -> None:
     parser = options_of(__doc__)
     parser.add_argument("--seconds", type=float, default=2.0, help="of each run")
     parser.add_argument("--runs", type=int, default=5)
+    parser.add_argument("--against", type=Path, help="directory of another build")
     parser.add_argument("--answer", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.answer:
         uvloop.run(_answer())
         return
-    costs = measure(options.seconds, options.runs)
+    costs = measure(options.seconds, options.runs, options.against)
     rows = [
         [name, f"{cost.own_us.median:.1f}", f"{cost.kernel_us.median:.1f}"]
         for name, cost in costs.items()
