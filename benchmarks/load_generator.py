@@ -15,12 +15,45 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from typing import Literal
 
-from benchmarks.systems import Endpoint, pin_to_core
+from benchmarks.systems import FEATURE, Endpoint, pin_to_core
 
 _SOURCE = Path(__file__).resolve().parent / "cycles"
 _PROGRAM = Path("build/cycles")
 _CORE = 1
+
+
+@dataclass(frozen=True, slots=True)
+class Workload:
+    """What the clients request, for whom, and from which servers.
+
+    With 0 `users`, one user sends minimal requests. Otherwise the requests have the same fields as
+    those of the Python client, and `pattern` chooses each cycle's user: any of them (`random`), one
+    of those who always use this server (`sticky`), or one who was never seen before (`new`). No
+    user is in two cycles at once. With `proofs`, a response without a proof is an error.
+    """
+
+    feature: str = FEATURE
+    users: int = 0
+    pattern: Literal["random", "sticky", "new"] = "random"
+    servers: Literal["leader", "follower", "all"] = "leader"
+    proofs: bool = False
+
+    def build_flags(self, served: Endpoint) -> list[str]:
+        """Return the load generator's flags for running this workload against `served`."""
+        addresses = {
+            "leader": (served.address,),
+            "follower": served.followers[:1],
+            "all": (served.address, *served.followers),
+        }
+        flags = ["-address", ",".join(addresses[self.servers]), "-feature", self.feature]
+        flags += ["-users", str(self.users), "-pattern", self.pattern]
+        flags += ["-ca", str(served.ca)] if served.ca else []
+        return flags + (["-vendor", served.vendor] if self.proofs else [])
+
+
+MINIMAL = Workload()
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,10 +80,16 @@ class LoadResult:
 
 
 def run_load(
-    system: str, served: Endpoint, connections: int, seconds: float, *, renew: bool = False
+    system: str,
+    served: Endpoint,
+    connections: int,
+    seconds: float,
+    *,
+    renew: bool = False,
+    workload: Workload = MINIMAL,
 ) -> LoadResult:
     """Have each client repeatedly check a seat out and in, or with `renew`, renew one seat."""
-    command = [str(_build_load_generator()), "-system", system, "-address", served.address]
+    command = [str(_build_load_generator()), "-system", system, *workload.build_flags(served)]
     command += ["-connections", str(connections), "-seconds", str(seconds)]
     command += ["-renew"] if renew else []
     with subprocess.Popen(
@@ -71,8 +110,8 @@ def run_load(
         used_s = cpu_time_s(served.pids) - before_s
         clients.stdin.close()
     said = json.loads(line)
-    if said["error"]:
-        print(f"{system}: {said['error']}", file=sys.stderr)
+    for problem in filter(None, (said["denial"], said["error"])):
+        print(f"{system}: {problem}", file=sys.stderr)
     return LoadResult(
         said["done"],
         said["refused"],

@@ -11,13 +11,14 @@ import secrets
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -33,8 +34,11 @@ from licraft.provisioning.pool_files import (
     plan_local_servers,
     write_new_pool_files,
 )
+from licraft.server.consensus.pool_key import PoolKey
 
 FEATURE = "cad"
+LIMITED_FEATURE = "sim"
+USER_LIMIT = 2
 POOL = "bench"
 SEATS = 1000
 READY_WITHIN_S = 120.0
@@ -43,11 +47,35 @@ _LOG_BYTES = 1500
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """A running system under test: its client address, server process IDs and access token."""
+    """A running system under test: its client address, server process IDs and access token.
+
+    `ca` is the CA certificate if the system uses TLS. A licraft pool also has the addresses of its
+    `followers`, and the fingerprint of the `vendor` key.
+    """
 
     address: str
     pids: tuple[int, ...]
     token: str = field(default="", repr=False)
+    ca: Path | None = None
+    followers: tuple[str, ...] = ()
+    vendor: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class PoolSetup:
+    """What a pool has in addition to access tokens.
+
+    With `proofs`, the license codes are bound to the pool's key. If `user_limit` is not 0, a policy
+    allows each user that many seats of `LIMITED_FEATURE`, and has no rule for other features.
+    """
+
+    https: bool = False
+    proofs: bool = False
+    user_limit: int = 0
+
+
+PLAIN = PoolSetup()
+PRODUCTION = PoolSetup(https=True, proofs=True, user_limit=USER_LIMIT)
 
 
 class ServerProcess:
@@ -112,6 +140,16 @@ class Cluster:
     client_token: str = field(default="", repr=False)
     admin_token: str = field(default="", repr=False)
     vendor: VendorPrivateKey | None = field(default=None, repr=False)
+    ca: Path | None = None
+
+    def open_http_client(self, token: str = "") -> httpx.Client:
+        """Return an HTTP client that trusts the cluster's CA, by default with the client token."""
+        token = token or self.client_token
+        return httpx.Client(
+            headers={"Authorization": f"Bearer {token}"} if token else {},
+            verify=ssl.create_default_context(cafile=self.ca) if self.ca else True,
+            timeout=2.0,
+        )
 
     @contextmanager
     def running(self) -> Iterator[None]:
@@ -134,21 +172,24 @@ def run_licraft_pool(
     environ: Mapping[str, str] | None = None,
     core: int | None = None,
     processes: int = 1,
+    *,
+    setup: PoolSetup = PLAIN,
 ) -> Iterator[Cluster]:
     """Run a pool with the settings of `licraft init` and with `seats` evenly distributed.
 
     `environ` overrides settings through `LICRAFT_*` variables. If `core` is set, all servers are
-    pinned to it. `processes` is the number of processes per server.
+    pinned to it. `processes` is the number of processes per server. If `setup` has a per-user
+    limit, `seats` must include `LIMITED_FEATURE`.
     """
     with tempfile.TemporaryDirectory(prefix="licraft-bench-") as place:
         folder = Path(place) / "pool"
-        plan = PlannedPool(
-            POOL, plan_local_servers(servers, _find_free_port_range(servers + processes))
-        )
+        planned = plan_local_servers(servers, _find_free_port_range(servers + processes))
+        plan = PlannedPool(POOL, tuple(replace(each, https=setup.https) for each in planned))
         write_new_pool_files(folder, plan, datetime.now(UTC))
         key = write_keys(Path(place) / "vendor")
         (folder / "vendor.pub").write_text((Path(place) / "vendor" / "vendor.pub").read_text())
-        license_text = write_license(key, 1, seats)
+        pool_key = PoolKey((folder / "pool.secret").read_text().strip()).public
+        license_text = write_license(key, 1, seats, pool_key if setup.proofs else None)
         nodes = {}
         for server in plan.servers:
             (folder / f"{server.name}.lic").write_text(license_text)
@@ -166,21 +207,33 @@ def run_licraft_pool(
             (folder / "client.token").read_text().strip(),
             (folder / "admin.token").read_text().strip(),
             key,
+            folder / "ca.crt" if setup.https else None,
         )
         with pool.running():
             wait_until_deployed(pool, seats)
+            if setup.user_limit:
+                _install_user_limit(pool, setup.user_limit)
             yield pool
 
 
 @contextmanager
 def run_pinned_licraft(
-    servers: int, seats: int = SEATS, environ: Mapping[str, str] | None = None
+    servers: int,
+    seats: int = SEATS,
+    environ: Mapping[str, str] | None = None,
+    *,
+    setup: PoolSetup = PLAIN,
 ) -> Iterator[Endpoint]:
     """Run a pool with default settings on one core, and yield the leader's endpoint."""
-    with run_licraft_pool(servers, {FEATURE: seats}, environ, core=0) as pool:
-        with httpx.Client(headers=_auth_headers(pool.client_token), timeout=2.0) as client:
-            leader = _licraft_leader_url(client, next(iter(pool.urls.values())))
-        yield _leader_endpoint(pool, leader)
+    features = {FEATURE: seats} | ({LIMITED_FEATURE: seats} if setup.user_limit else {})
+    with run_licraft_pool(servers, features, environ, core=0, setup=setup) as pool:
+        yield find_leader_endpoint(pool)
+
+
+def find_leader_endpoint(pool: Cluster) -> Endpoint:
+    """Return the endpoint of a licraft pool's leader."""
+    with pool.open_http_client() as client:
+        return _leader_endpoint(pool, _licraft_leader_url(client, next(iter(pool.urls.values()))))
 
 
 @contextmanager
@@ -258,28 +311,46 @@ def preload_checkouts(served: Endpoint, count: int) -> list[str]:
     return tokens
 
 
-def write_license(key: VendorPrivateKey, sequence: int, seats: Mapping[str, int]) -> str:
+def write_license(
+    key: VendorPrivateKey, sequence: int, seats: Mapping[str, int], pool_key: str | None = None
+) -> str:
     """Return a license file with these features and seat counts, and no expiry date."""
-    codes = [make_code(key, feature=feature, count=count) for feature, count in seats.items()]
+    codes = [
+        make_code(key, feature=feature, count=count, pool_key=pool_key)
+        for feature, count in seats.items()
+    ]
     return write_license_file(POOL, sequence, [read_code(code, [key.public]) for code in codes])
 
 
 def wait_until_deployed(pool: Cluster, seats: Mapping[str, int]) -> None:
     """Wait until every server is ready and reports all `seats` as in service."""
-    with httpx.Client(headers=_auth_headers(pool.client_token), timeout=2.0) as client:
+    with pool.open_http_client() as client:
         for url in pool.urls.values():
             _poll_until(f"{url}/readyz", partial(_is_ready, client, url))
         for url in pool.urls.values():
             _poll_until(f"the seats at {url}", partial(_is_deployed, client, url, seats))
 
 
+def _install_user_limit(pool: Cluster, limit: int) -> None:
+    """Install a policy with a per-user limit, and wait until every server has it."""
+    text = f"number: 1\nrules:\n- {{limit: {LIMITED_FEATURE}, for: everyone, each: {limit}}}\n"
+    with pool.open_http_client(pool.admin_token) as client:
+        first = next(iter(pool.urls.values()))
+        client.put(f"{first}/v1/policy", json={"text": text}, timeout=30).raise_for_status()
+        for url in pool.urls.values():
+            _poll_until(f"the policy at {url}", partial(_has_policy, client, url))
+
+
 def _leader_endpoint(cluster: Cluster, leader: str) -> Endpoint:
     pids = tuple(node.pid for node in cluster.nodes.values())
-    return Endpoint(leader.partition("://")[2], pids, cluster.client_token)
-
-
-def _auth_headers(token: str) -> dict[str, str]:
-    return {"Authorization": f"Bearer {token}"}
+    return Endpoint(
+        leader.partition("://")[2],
+        pids,
+        cluster.client_token,
+        cluster.ca,
+        tuple(url.partition("://")[2] for url in cluster.urls.values() if url != leader),
+        cluster.vendor.public.fingerprint if cluster.vendor else "",
+    )
 
 
 def _pin_if_requested(core: int | None, command: Sequence[str]) -> list[str]:
@@ -288,6 +359,10 @@ def _pin_if_requested(core: int | None, command: Sequence[str]) -> list[str]:
 
 def _is_ready(client: httpx.Client, url: str) -> bool:
     return client.get(f"{url}/readyz").is_success
+
+
+def _has_policy(client: httpx.Client, url: str) -> bool:
+    return bool(client.get(f"{url}/v1/policy").raise_for_status().json()["number"])
 
 
 def _is_healthy(client: httpx.Client, url: str) -> bool:

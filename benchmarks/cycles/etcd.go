@@ -24,7 +24,7 @@ func dialEtcd(place Place) (Client, error) {
 	return e, e.grant()
 }
 
-func (e *etcd) Take() (bool, error) {
+func (e *etcd) Take(*User) (bool, error) {
 	compare := append(bytesField(3, []byte(e.key)), numberField(4, 0)...) // version 0: no such key
 	put := append(bytesField(1, []byte(e.key)), bytesField(2, []byte("ann@ws12"))...)
 	put = append(put, numberField(3, e.lease)...)
@@ -58,11 +58,11 @@ func dialEtcdLeasePerSeat(place Place) (Client, error) {
 	return &etcdLeasePerSeat{*client.(*etcd)}, nil
 }
 
-func (e *etcdLeasePerSeat) Take() (bool, error) {
+func (e *etcdLeasePerSeat) Take(*User) (bool, error) {
 	if err := e.grant(); err != nil {
 		return false, err
 	}
-	return e.etcd.Take()
+	return e.etcd.Take(nil)
 }
 
 // Give revokes the lease, which deletes the key.

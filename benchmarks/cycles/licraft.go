@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"net"
@@ -11,17 +12,25 @@ import (
 	"strings"
 )
 
+// pythonHeaders are the headers that licraft's Python client adds to every request.
+const pythonHeaders = "\r\nAccept: application/json\r\nAccept-Encoding: identity\r\nUser-Agent: licraft-client/cycles"
+
 // licraft checks out, renews and checks in a seat through the HTTP API.
+//
+// On behalf of a user, it sends the same fields as the Python client. It checks that a response has
+// the proof that was requested, but leaves out the verification, which costs the servers nothing.
 type licraft struct {
-	connection net.Conn
-	answers    *textproto.Reader
-	place      Place
-	body       []byte
-	held       string
+	connection     net.Conn
+	answers        *textproto.Reader
+	place          Place
+	body           []byte
+	user           *User
+	token          string
+	serversVersion string
 }
 
 func dialLicraft(place Place) (Client, error) {
-	connection, err := net.Dial("tcp", place.Address)
+	connection, err := place.connect()
 	if err != nil {
 		return nil, err
 	}
@@ -29,31 +38,84 @@ func dialLicraft(place Place) (Client, error) {
 	return &licraft{connection: connection, answers: answers, place: place}, nil
 }
 
-func (l *licraft) Take() (bool, error) {
-	client := fmt.Sprintf(`{"id":"cycles-%d","user":"ann","host":"ws12"}`, l.place.Number)
-	status, err := l.post("/v1/authorizations", `{"feature":"cad","client":`+client+`}`)
-	if err != nil || status == 409 {
+func (l *licraft) Take(user *User) (bool, error) {
+	l.user = user
+	status, err := l.post("/v1/authorizations", l.checkoutRequest())
+	if err != nil {
 		return false, err
 	}
-	_, rest, found := bytes.Cut(l.body, []byte(`"token":"`))
-	token, _, ends := bytes.Cut(rest, []byte(`"`))
-	if status != 201 || !found || !ends {
+	if status == 409 {
+		return false, denial(l.body)
+	}
+	if l.token = l.between(`"token":"`, `"`); status != 201 || l.token == "" {
 		return false, l.unexpected(status)
 	}
-	l.held = `{"tokens":["` + string(token) + `"]}`
-	return true, nil
+	if user != nil {
+		l.serversVersion = l.between(`"servers":{"version":`, ",")
+	}
+	return true, l.checkProof()
+}
+
+func (l *licraft) checkoutRequest() string {
+	request := `{"feature":"` + l.place.Feature + `"` + l.nonceField()
+	if l.user == nil {
+		return request + `,"client":{"id":"cycles-` + strconv.Itoa(l.place.Number) + `","user":"ann","host":"ws12"}}`
+	}
+	if l.place.Vendor == "" {
+		request += `,"nonce":null`
+	}
+	return request + `,"count":1,"wait":0.0,"version":null,"id":"` + uuid(l.place.Random) +
+		`","client":{"id":"` + l.user.ClientID + `","user":"` + l.user.Name + `","host":"` + l.user.Host +
+		`","pid":` + strconv.Itoa(l.user.PID) + `,"app":"cycles"}}`
 }
 
 func (l *licraft) Renew() error {
-	return l.expect("/v1/heartbeats", `"renewed"`)
+	fields := l.nonceField()
+	if l.user != nil {
+		fields += `,"client":"` + l.user.ClientID + `","servers_version":` + l.serversVersion + `,"confirm":{}`
+	}
+	if err := l.expect("/v1/heartbeats", fields, `"renewed"`); err != nil {
+		return err
+	}
+	return l.checkProof()
 }
 
 func (l *licraft) Give() error {
-	return l.expect("/v1/checkins", `"unknown":[]`)
+	return l.expect("/v1/checkins", "", `"unknown":[]`)
 }
 
-func (l *licraft) expect(path, text string) error {
-	status, err := l.post(path, l.held)
+// nonceField returns a JSON field with a fresh nonce, or nothing if no proofs are required.
+func (l *licraft) nonceField() string {
+	if l.place.Vendor == "" {
+		return ""
+	}
+	var random [16]byte
+	l.place.Random.Read(random[:])
+	return `,"nonce":"3.` + base64.RawURLEncoding.EncodeToString(random[:]) + "." + l.place.Vendor + `"`
+}
+
+func (l *licraft) checkProof() error {
+	_, proof, _ := bytes.Cut(l.body, []byte(`"proof":{`))
+	// A proof of a checkout has a `code`, and that of a heartbeat has `codes`.
+	complete := bytes.Contains(proof, []byte(`"signature":"`)) && bytes.Contains(proof, []byte(`"code`))
+	if l.place.Vendor != "" && !complete {
+		return fmt.Errorf("the response has no proof: %s", l.body)
+	}
+	return nil
+}
+
+// between returns the part of the last response between two markers, or "" if there is none.
+func (l *licraft) between(start, end string) string {
+	_, rest, _ := bytes.Cut(l.body, []byte(start))
+	if value, _, found := bytes.Cut(rest, []byte(end)); found {
+		return string(value)
+	}
+	return ""
+}
+
+// expect sends the seat's token and `fields`, and checks that the response contains `text`.
+func (l *licraft) expect(path, fields, text string) error {
+	status, err := l.post(path, `{"tokens":["`+l.token+`"]`+fields+"}")
 	if err == nil && (status != 200 || !bytes.Contains(l.body, []byte(text))) {
 		err = l.unexpected(status)
 	}
@@ -66,7 +128,11 @@ func (l *licraft) unexpected(status int) error {
 
 // post sends a request and reads the response. The body is valid until the next request.
 func (l *licraft) post(path, body string) (int, error) {
-	head := "POST " + path + " HTTP/1.1\r\nHost: " + l.place.Address +
+	more := ""
+	if l.user != nil {
+		more = pythonHeaders
+	}
+	head := "POST " + path + " HTTP/1.1\r\nHost: " + l.place.Address + more +
 		"\r\nAuthorization: Bearer " + l.place.Token +
 		"\r\nContent-Type: application/json\r\nContent-Length: " + strconv.Itoa(len(body)) + "\r\n\r\n"
 	if _, err := io.WriteString(l.connection, head+body); err != nil {

@@ -7,10 +7,15 @@ package main
 
 import (
 	"bufio"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
+	"math/rand"
+	"net"
 	"os"
 	"sort"
 	"strings"
@@ -21,8 +26,8 @@ import (
 
 // Client is one connection to the system under test.
 type Client interface {
-	// Take checks out a seat if one is free.
-	Take() (bool, error)
+	// Take checks out a seat if one is free. The user is nil unless -users is given.
+	Take(user *User) (bool, error)
 	// Give checks the seat in.
 	Give() error
 }
@@ -33,12 +38,31 @@ type Renewer interface {
 	Renew() error
 }
 
-// Place holds the address of the system under test and the client's number.
+// Place holds the address of the system under test, what to request, and the client's number.
 type Place struct {
 	Address string
 	Token   string
+	TLS     *tls.Config
+	Feature string
+	Vendor  string
 	Number  int
+	Random  *rand.Rand
 }
+
+// connect opens a connection, with TLS if a CA was given. `protocols` are offered through ALPN.
+func (p Place) connect(protocols ...string) (net.Conn, error) {
+	if p.TLS == nil {
+		return net.Dial("tcp", p.Address)
+	}
+	config := p.TLS.Clone()
+	config.NextProtos = protocols
+	return tls.Dial("tcp", p.Address, config)
+}
+
+// denial is the response to a checkout that was denied. Unlike other errors, it stops no client.
+type denial string
+
+func (d denial) Error() string { return string(d) }
 
 // patience is how long the program may run beyond the requested duration.
 const patience = 30 * time.Second
@@ -57,6 +81,7 @@ var dials = map[string]func(Place) (Client, error){
 type count struct {
 	done, refused int
 	took          []time.Duration
+	denial        denial
 	err           error
 }
 
@@ -64,6 +89,7 @@ type count struct {
 type result struct {
 	Done      int     `json:"done"`
 	Refused   int     `json:"refused"`
+	Denial    string  `json:"denial"`
 	Errors    int     `json:"errors"`
 	Error     string  `json:"error"`
 	Seconds   float64 `json:"seconds"`
@@ -74,7 +100,12 @@ type result struct {
 
 func main() {
 	system := flag.String("system", "licraft", "the system under test")
-	address := flag.String("address", "", "its HOST:PORT")
+	address := flag.String("address", "", "its HOST:PORT; with several, separated by commas, the clients are spread evenly")
+	ca := flag.String("ca", "", "use TLS, and verify the servers with the CA certificate in this file")
+	feature := flag.String("feature", "cad", "the licraft feature to check out")
+	vendor := flag.String("vendor", "", "require license proofs for the vendor key with this fingerprint")
+	userCount := flag.Int("users", 0, "distinct users; with 0, one user sends minimal requests")
+	pattern := flag.String("pattern", "random", "each cycle's user: random, sticky (to one address) or new")
 	connections := flag.Int("connections", 64, "clients, each with a connection of its own")
 	seconds := flag.Float64("seconds", 3, "duration of the run")
 	renew := flag.Bool("renew", false, "check out one seat per client and renew it repeatedly")
@@ -86,11 +117,28 @@ func main() {
 	time.AfterFunc(time.Duration(*seconds*float64(time.Second))+patience, func() {
 		fail(fmt.Errorf("%s does not answer", *system))
 	})
-	clients := make([]Client, *connections)
+	addresses := strings.Split(*address, ",")
+	users, err := newPopulation(*userCount, *pattern, len(addresses), *connections)
+	if err != nil {
+		fail(err)
+	}
+	config, err := trust(*ca)
+	if err != nil {
+		fail(err)
+	}
+	clients, places := make([]Client, *connections), make([]Place, *connections)
+	seed := time.Now().UnixNano()
 	for number := range clients {
-		var err error
-		clients[number], err = dial(Place{*address, os.Getenv("CYCLES_TOKEN"), number})
-		if err != nil {
+		places[number] = Place{
+			Address: addresses[number%len(addresses)],
+			Token:   os.Getenv("CYCLES_TOKEN"),
+			TLS:     config,
+			Feature: *feature,
+			Vendor:  *vendor,
+			Number:  number,
+			Random:  rand.New(rand.NewSource(seed + int64(number))),
+		}
+		if clients[number], err = dial(places[number]); err != nil {
 			fail(err)
 		}
 	}
@@ -111,7 +159,7 @@ func main() {
 		all.Add(1)
 		go func(number int) {
 			defer all.Done()
-			counts[number] = work(clients[number], end)
+			counts[number] = work(clients[number], places[number], users, end)
 		}(number)
 	}
 	all.Wait()
@@ -124,14 +172,32 @@ func main() {
 	_, _ = io.Copy(io.Discard, input)
 }
 
-func cycle(client Client, end time.Time) (c count) {
+// trust returns a TLS configuration that trusts only the CA in the file, or nil without a file.
+func trust(file string) (*tls.Config, error) {
+	if file == "" {
+		return nil, nil
+	}
+	pem, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	roots := x509.NewCertPool()
+	if !roots.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("%s contains no certificate", file)
+	}
+	return &tls.Config{RootCAs: roots}, nil
+}
+
+func cycle(client Client, place Place, users *population, end time.Time) (c count) {
 	for began := time.Now(); began.Before(end); began = time.Now() {
-		taken, err := client.Take()
-		if err != nil {
+		user := users.acquire(place)
+		taken, err := client.Take(user)
+		if err != nil && !errors.As(err, &c.denial) {
 			c.err = err
 			return c
 		}
 		if !taken {
+			users.release(user)
 			c.refused++
 			continue
 		}
@@ -139,18 +205,19 @@ func cycle(client Client, end time.Time) (c count) {
 		if c.err = client.Give(); c.err != nil {
 			return c
 		}
+		users.release(user)
 		c.done++
 	}
 	return c
 }
 
-func renewals(client Client, end time.Time) (c count) {
+func renewals(client Client, place Place, users *population, end time.Time) (c count) {
 	renewer, can := client.(Renewer)
 	if !can {
 		c.err = fmt.Errorf("only seats of licraft can be renewed here")
 		return c
 	}
-	taken, err := client.Take()
+	taken, err := client.Take(users.acquire(place))
 	if err != nil || !taken {
 		c.err = fmt.Errorf("no seat to renew: %v", err)
 		return c
@@ -172,6 +239,9 @@ func sum(counts []count) (all result) {
 		all.Done += one.done
 		all.Refused += one.refused
 		took = append(took, one.took...)
+		if one.denial != "" {
+			all.Denial = strings.ToValidUTF8(string(one.denial), "?")
+		}
 		if one.err != nil {
 			all.Errors++
 			all.Error = strings.ToValidUTF8(one.err.Error(), "?")

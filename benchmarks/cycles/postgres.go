@@ -51,7 +51,7 @@ func dialPostgres(place Place) (Client, error) {
 	return p, nil
 }
 
-func (p *postgres) Take() (bool, error) {
+func (p *postgres) Take(*User) (bool, error) {
 	done, err := p.ask(execute("take", p.holder, p.number))
 	return done == "UPDATE 1", err
 }

@@ -41,7 +41,7 @@ func dialRedis(place Place) (Client, error) {
 	return r, nil
 }
 
-func (r *redis) Take() (bool, error) {
+func (r *redis) Take(*User) (bool, error) {
 	answer, err := r.ask(r.take)
 	return answer == "1", err
 }

@@ -47,7 +47,7 @@ func dialZooKeeper(place Place) (Client, error) {
 	return z, nil
 }
 
-func (z *zooKeeper) Take() (bool, error) {
+func (z *zooKeeper) Take(*User) (bool, error) {
 	code, err := z.create(z.node, zkEphemeral)
 	if err == nil && code != 0 && code != zkNodeExists {
 		err = fmt.Errorf("zookeeper answered %d", code)

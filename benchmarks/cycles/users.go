@@ -1,0 +1,74 @@
+package main
+
+import (
+	"fmt"
+	"math/rand"
+	"sync/atomic"
+)
+
+// User is the person and the program on whose behalf a seat is checked out.
+type User struct {
+	Name, Host, ClientID string
+	PID                  int
+	busy                 atomic.Bool
+}
+
+// population hands out users. A user is in at most one cycle at a time, so no per-user limit can
+// legitimately deny a checkout.
+type population struct {
+	users   []*User
+	pattern string
+	servers int
+}
+
+// newPopulation creates `count` users. With a count of 0, every client is the same user.
+func newPopulation(count int, pattern string, servers, connections int) (*population, error) {
+	if pattern != "random" && pattern != "sticky" && pattern != "new" {
+		return nil, fmt.Errorf("unknown pattern %q", pattern)
+	}
+	if count != 0 && count < connections+servers {
+		return nil, fmt.Errorf("%d connections need at least %d users", connections, connections+servers)
+	}
+	p := &population{pattern: pattern, servers: servers}
+	random := rand.New(rand.NewSource(1)) // The users are the same in every run.
+	for number := 0; number < count; number++ {
+		p.users = append(p.users, newUser(fmt.Sprintf("%05d", number), random))
+	}
+	return p, nil
+}
+
+// acquire returns the user for a client's next cycle, or nil if there are no distinct users.
+func (p *population) acquire(place Place) *User {
+	if len(p.users) == 0 {
+		return nil
+	}
+	if p.pattern == "new" {
+		return newUser(fmt.Sprintf("%016x", place.Random.Uint64()), place.Random)
+	}
+	for {
+		number := place.Random.Intn(len(p.users))
+		if p.pattern == "sticky" && number%p.servers != place.Number%p.servers {
+			continue
+		}
+		if user := p.users[number]; user.busy.CompareAndSwap(false, true) {
+			return user
+		}
+	}
+}
+
+// release makes a user available to other clients again.
+func (p *population) release(user *User) {
+	if user != nil {
+		user.busy.Store(false)
+	}
+}
+
+func newUser(suffix string, random *rand.Rand) *User {
+	return &User{Name: "user" + suffix, Host: "ws" + suffix, ClientID: uuid(random), PID: 10_000 + random.Intn(20_000)}
+}
+
+// uuid returns a random UUID in its usual text form.
+func uuid(random *rand.Rand) string {
+	high, low := random.Uint64(), random.Uint64()
+	return fmt.Sprintf("%08x-%04x-4%03x-8%03x-%012x", high>>32, high>>16&0xffff, high&0xfff, low>>52, low&(1<<48-1))
+}
