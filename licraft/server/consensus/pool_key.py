@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import os
-from base64 import urlsafe_b64encode
+from binascii import b2a_base64
 from contextlib import suppress
 from hashlib import sha256
 from pathlib import Path
 
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
+from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_seed_keypair
 
 _INFO = b"licraft pool key"
 _SEED_BYTES = 32
+_URL_SAFE = bytes.maketrans(b"+/", b"-_")
 
 
 def extract_key_seed(secret: str) -> bytes:
@@ -48,18 +49,22 @@ def write_seed_file(path: Path, secret: str) -> None:
 
 
 class PoolKey:
-    """The Ed25519 key pair of a pool."""
+    """The Ed25519 key pair of a pool.
+
+    Every response with a license proof needs a signature. libsodium signs in two thirds of
+    OpenSSL's time, and PyNaCl's bindings avoid the copies that its `SigningKey` makes.
+    """
 
     def __init__(self, secret: str) -> None:
         """Derive the key pair from the pool's secret, which is given in hexadecimal."""
         private = HKDF(SHA256(), length=32, salt=None, info=_INFO).derive(extract_key_seed(secret))
-        self._key = Ed25519PrivateKey.from_private_bytes(private)
-        self.public = _encode_base64url(self._key.public_key().public_bytes_raw())
+        public, self._key = crypto_sign_seed_keypair(private)
+        self.public = _encode_base64url(public)
 
     def sign(self, message: bytes) -> str:
         """Sign a message, and return the signature in base64url."""
-        return _encode_base64url(self._key.sign(message))
+        return _encode_base64url(crypto_sign(message, self._key)[:crypto_sign_BYTES])
 
 
 def _encode_base64url(data: bytes) -> str:
-    return urlsafe_b64encode(data).rstrip(b"=").decode("ascii")
+    return b2a_base64(data, newline=False).translate(_URL_SAFE, b"=").decode("ascii")
