@@ -194,7 +194,7 @@ class HeartbeatAnswer(Struct, omit_defaults=True):
 
     The results are in the order of the request. The server list is included if it has changed. If
     the request has a `nonce`, `proof` is the pool's signature over the results whose status is
-    renewed, adopted or converted.
+    renewed, adopted or converted. It may be omitted if there are no such results.
     """
 
     results: list[HeartbeatResult]

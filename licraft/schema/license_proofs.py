@@ -7,10 +7,12 @@ them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import repeat
 
 from msgspec import Struct
 from msgspec.json import encode
+from msgspec.structs import astuple
 
 DEFAULT_GRACE_DAYS = 7
 """For how many days after a license code's last day a client keeps a seat that has a proof."""
@@ -33,6 +35,28 @@ class Proof(Struct, omit_defaults=True):
     code: str | None = None
     site: str | None = None
     codes: list[str] | None = None
+
+
+class ProvedSeats(Struct, array_like=True, frozen=True, gc=False):
+    """One checkout as version 3 of the signed message lists it. See `proof_text`."""
+
+    asked: str
+    status: str
+    id: str
+    feature: str
+    count: int
+    ttl_ms: int
+    code_signature: str
+
+
+def encode_signed_message(
+    version: int, nonce: str, server: str, pool_key: str, seats: Sequence[ProvedSeats]
+) -> bytes:
+    """Encode the message that `proof_text` describes, in the given version of its format."""
+    if version == 3:
+        return encode(("licraft proof 3", nonce, server, pool_key, seats))
+    rows = [astuple(each)[2 if version == 1 else 0 : -1] for each in seats]
+    return encode((f"licraft proof {version}", nonce, server, pool_key, rows))
 
 
 def proof_text(
@@ -72,14 +96,15 @@ def proof_text(
         features  the features that this server may grant; omitted for all features
         expires   the last day on which it may grant them, as 2026-12-31; omitted for no expiry
     """
-    plain = [(id, feature, count, round(ttl * 1000)) for id, feature, count, ttl in seats]
-    if asked is None:
-        return encode(["licraft proof 1", nonce, server, pool_key, plain])
-    rows = [(*about, *seat) for about, seat in zip(asked, plain)]
-    if codes is None:
-        return encode(["licraft proof 2", nonce, server, pool_key, rows])
-    signed = [(*row, code.rpartition(".")[2]) for row, code in zip(rows, codes)]
-    return encode(["licraft proof 3", nonce, server, pool_key, signed])
+    version = 1 if asked is None else 2 if codes is None else 3
+    rows = zip(
+        seats, repeat(("", "")) if asked is None else asked, repeat("") if codes is None else codes
+    )
+    proved = [
+        ProvedSeats(*about, id, feature, count, round(ttl * 1000), code.rpartition(".")[2])
+        for (id, feature, count, ttl), about, code in rows
+    ]
+    return encode_signed_message(version, nonce, server, pool_key, proved)
 
 
 def build_proof_nonce(random: str, vendors: Iterable[str]) -> str:
@@ -93,9 +118,10 @@ def build_proof_nonce(random: str, vendors: Iterable[str]) -> str:
 
 def proof_version(nonce: str) -> int:
     """Return the newest version of the signed message that the sender of `nonce` can verify."""
-    if not parse_vendor_fingerprints(nonce):
+    version, _, rest = nonce.partition(".")
+    if not version.isdecimal() or "." not in rest:
         return 1
-    return 2 if nonce.startswith("2.") else 3
+    return 2 if version == "2" else 3
 
 
 def parse_vendor_fingerprints(nonce: str) -> tuple[str, ...]:
@@ -105,7 +131,5 @@ def parse_vendor_fingerprints(nonce: str) -> tuple[str, ...]:
 
     Extra parts are ignored, because later releases may add some.
     """
-    version, _, rest = nonce.partition(".")
-    parts = rest.split(".")
-    named = version.isdecimal() and len(parts) > 1
-    return tuple(parts[1].split(",")) if named else ()
+    parts = nonce.split(".")
+    return tuple(parts[2].split(",")) if len(parts) > 2 and parts[0].isdecimal() else ()

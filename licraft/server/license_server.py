@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.commands import (
@@ -157,8 +158,9 @@ class LicenseServer:
             self._draining,
             admin.release_requests,
         )
+        renew = partial(clients.heartbeat_checkin.heartbeat, is_forwarded=True)
         peers.register(
-            FORWARD_RPC, lambda _, batch: clients.forwarder.handle_forwarded(batch, self.heartbeat)
+            FORWARD_RPC, lambda _, batch: clients.forwarder.handle_forwarded(batch, renew)
         )
 
         # The other requests that a policy may deny.

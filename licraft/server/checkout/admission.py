@@ -129,11 +129,14 @@ class AdmissionController:
         """Return whether a quota might apply to the request.
 
         That is possible if a policy is installed, if the feature is licensed in several versions
-        or with different options, or if the client asks for a license proof.
+        or with different options, or if the client asks for a license proof and such seats are
+        counted.
         """
         if self._replicated.state.rights.policy or len(seats.versions) > 1:
             return True
-        return bool(request.nonce) or seats.feature in self._licenses.terms.different_options
+        if request.nonce:
+            return self.codes.select(request.feature, filter_for_request(request)).needs_claim
+        return seats.feature in self._licenses.terms.different_options
 
     def _build_grant_plan(
         self,
@@ -229,12 +232,13 @@ class AdmissionController:
             key, is_proved = self.codes.terms_of(claim_id, lost), lost.is_proved
         elif wanted.vendors is not None or feature in self._licenses.terms.different_options:
             selection = self.codes.select(feature, wanted)
-            key = self.codes.terms_of(claim_id) or next((g.key for g in selection.groups), "")
+            key = (claim_id and self.codes.terms_of(claim_id)) or selection.best_key
             is_proved = selection.provable is not None
         seats = self._replicated.state.table.features[feature]
-        if not key and len(seats.versions) < 2 and self._modes.can_use_fast_path(feature):
+        if not self._modes.can_use_fast_path(feature):
+            term = term or self._modes.time_limits.new_checkout_term(feature, request.client)
+        elif not key and len(seats.versions) < 2:
             return ()
-        term = term or self._modes.time_limits.new_checkout_term(feature, request.client)
         return build_details(request_details(request), term, key, is_proved)
 
     def build_denial(self, code: DenialCode, request: CheckoutRequest) -> Problem:

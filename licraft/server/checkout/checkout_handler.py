@@ -132,7 +132,9 @@ class CheckoutHandler:
         if is_fast_path or (isinstance(plan, GrantPlan) and self._can_grant_immediately(plan)):
             queue = grants.queue(request.feature)
             details = (
-                () if is_fast_path else self._admission.build_token_details(request, term, options)
+                ()
+                if is_fast_path and not request.nonce
+                else self._admission.build_token_details(request, term, options)
             )
             granted = grants.try_grant(queue, id, request.count, client, details)
             if granted is not None:

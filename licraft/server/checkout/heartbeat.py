@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Sequence
-from functools import partial
 from typing import cast
 
 from licraft.core.state import PoolState
@@ -80,15 +79,18 @@ class HeartbeatCheckinHandler:
         return self._replicated.state
 
     def heartbeat(
-        self, request: HeartbeatRequest, is_proved: bool = False
+        self, request: HeartbeatRequest, is_forwarded: bool = False
     ) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
         """Renew checkouts. Tokens that are not in this server's ledger go to `FailoverHandler`.
 
-        Pass `is_proved` if the caller adds the license proof that a request with a nonce needs.
+        A request with a nonce gets a license proof, unless it `is_forwarded` by a peer that signs.
         """
-        if request.nonce and not is_proved:
-            renew_only = partial(self.heartbeat, is_proved=True)
-            return self._proofs.heartbeat_with_proof(request, renew_only)
+        result = self._renew(request)
+        if request.nonce:
+            return self._proofs.heartbeat_with_proof(request, result, is_forwarded=is_forwarded)
+        return result
+
+    def _renew(self, request: HeartbeatRequest) -> HeartbeatsResult | Awaitable[HeartbeatsResult]:
         denial = self._responses.check_can_serve()
         if denial is not None:
             return denial.status, denial

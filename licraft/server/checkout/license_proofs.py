@@ -36,13 +36,13 @@ from licraft.schema.checkouts import (
     HeartbeatRequest,
     HeartbeatResult,
 )
-from licraft.schema.license_proofs import parse_vendor_fingerprints, proof_version
+from licraft.schema.license_proofs import ProvedSeats, parse_vendor_fingerprints, proof_version
 from licraft.schema.problems import Problem
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector, filter_for_request
-from licraft.server.license.proof_signer import ProofSigner, ProvedSeats
-from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE, CodeGroup
+from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
@@ -76,6 +76,7 @@ class ProofIssuer:
         codes: CodeSelector,
     ) -> None:
         self._context = context
+        self._server = context.name
         self._grants = grants
         self._checkins = checkins
         self._signer = signer
@@ -126,28 +127,27 @@ class ProofIssuer:
         for each in _grants_in_response(response):
             fields = decode_trusted_token(each.token)
             group = self._codes.find_proving_group(each.id, each.feature, wanted, fields)
-            if group is None or not self._may_prove_for_nonce(each, nonce, group):
+            if group is None:
                 continue
-            each.ttl = _limit_ttl(each.ttl, group.key)
-            each.heartbeat = min(each.heartbeat, each.ttl / 3)
-            code = group.code.code
+            known = self._grants.ledger.get(each.id)
+            is_repeated = known is not None and self._remember_first_nonce(known, nonce) != nonce
+            # A second nonce may be another client's, which needs a license that allows sharing.
+            if is_repeated and wanted.vendors and not group.code.program_options.get(SHARE):
+                continue
+            ttl_s = each.ttl = _limit_ttl(each.ttl, group.key)
+            if each.heartbeat > ttl_s / 3:
+                each.heartbeat = ttl_s / 3
             seats = ProvedSeats(
-                request.id or "", "granted", each.id, each.feature, each.count, each.ttl, code
+                request.id or "",
+                "granted",
+                each.id,
+                each.feature,
+                each.count,
+                round(ttl_s * 1000),
+                group.code_signature,
             )
-            each.proof = self._signer.sign_proof(nonce, [seats])
-            each.proof.code = code
-
-    def _may_prove_for_nonce(self, granted: Authorization, nonce: str, group: CodeGroup) -> bool:
-        """Return whether the checkout may get a license proof for this nonce.
-
-        A checkout normally gets proofs for one nonce only, because otherwise several clients could
-        each obtain a proof for the same seat. Checkouts that the license allows clients to share
-        are exempt.
-        """
-        known = self._grants.ledger.get(granted.id)
-        first = self._remember_first_nonce(known, nonce) if known is not None else nonce
-        is_repeated = bool(parse_vendor_fingerprints(nonce)) and first != nonce
-        return not is_repeated or bool(group.code.program_options.get(SHARE))
+            proof = each.proof = self._signer.sign_proof(nonce, (seats,))
+            proof.code = group.code.code
 
     def _remember_first_nonce(self, checkout: LedgerCheckout, nonce: str) -> str:
         """Record that a checkout gets a license proof, and return its first proof's nonce."""
@@ -167,22 +167,29 @@ class ProofIssuer:
     def heartbeat_with_proof(
         self,
         request: HeartbeatRequest,
-        handler: Callable[[HeartbeatRequest], _Result[HeartbeatAnswer]],
+        result: _Result[HeartbeatAnswer],
+        *,
+        is_forwarded: bool,
     ) -> _Result[HeartbeatAnswer]:
-        """Run the given heartbeat handler, and add one license proof for all its renewals."""
-        result = handler(request)
+        """Add one license proof for all renewals in the `result` of a heartbeat.
+
+        If the heartbeat `is_forwarded`, its checkouts are counted and limited as for a proof, but
+        the signature is left to the server that answers the client.
+        """
         if not isinstance(result, tuple):
-            return self._claim_quota_and_add_renewal_proof(request, result)
-        if any(
-            self._find_checkout_missing_quota_claim(request, row)
-            for row in _select_reacquired_results(result[1])
-        ):
-            return self._claim_quota_and_add_renewal_proof(request, _as_awaitable(result))
-        self._add_proof_to_renewals(request, result[1])
+            return self._claim_quota_and_add_renewal_proof(request, result, is_forwarded)
+        for row in _select_reacquired_results(result[1]):
+            if self._find_checkout_missing_quota_claim(request, row):
+                waiting = _as_awaitable(result)
+                return self._claim_quota_and_add_renewal_proof(request, waiting, is_forwarded)
+        self._add_proof_to_renewals(request, result[1], is_forwarded)
         return result
 
     async def _claim_quota_and_add_renewal_proof(
-        self, request: HeartbeatRequest, result: Awaitable[_Response[HeartbeatAnswer]]
+        self,
+        request: HeartbeatRequest,
+        result: Awaitable[_Response[HeartbeatAnswer]],
+        is_forwarded: bool,
     ) -> _Response[HeartbeatAnswer]:
         """Add a license proof to a heartbeat response, after committing missing quota claims.
 
@@ -204,7 +211,7 @@ class ProofIssuer:
             else:
                 row.status, row.retry_after = "pending", _RETRY_S
             row.ttl = row.token = row.server = None
-        self._add_proof_to_renewals(request, response)
+        self._add_proof_to_renewals(request, response, is_forwarded)
         return status, response
 
     def _find_checkout_missing_quota_claim(
@@ -229,12 +236,12 @@ class ProofIssuer:
         )
 
     def _add_proof_to_renewals(
-        self, request: HeartbeatRequest, response: HeartbeatAnswer | Problem
+        self, request: HeartbeatRequest, response: HeartbeatAnswer | Problem, is_forwarded: bool
     ) -> None:
         if isinstance(response, Problem):
             return
         nonce = request.nonce or ""
-        vendors, sends_codes = parse_vendor_fingerprints(nonce), proof_version(nonce) >= 3
+        vendors, version = parse_vendor_fingerprints(nonce), proof_version(nonce)
         proved: list[ProvedSeats] = []
         codes: dict[str, int] = {}
         for token, row in zip(request.tokens, response.results, strict=True):
@@ -248,27 +255,35 @@ class ProofIssuer:
                 self._remember_first_nonce(checkout, nonce)
             if fields is None:
                 continue
-            wanted = CodeFilter(fields.needs or None, vendors=vendors)
+            wanted = CodeFilter(fields.needs or None, (), vendors)
             group = self._codes.find_proving_group(row.id, fields.feature, wanted, fields)
             if group is None and checkout is not None:
                 self._propose_claim_if_room(checkout, nonce)
             row.ttl = _limit_ttl(
                 row.ttl, group.key if group else self._codes.terms_of(row.id, fields)
             )
-            code = group.code.code if group is not None and sends_codes else ""
-            if code:
-                row.license_code = codes.setdefault(code, len(codes))
+            if is_forwarded:
+                continue
+            code_signature = ""
+            if group is not None and version >= 3:
+                row.license_code = codes.setdefault(group.code.code, len(codes))
+                code_signature = group.code_signature
             before = self._grants.token_issuer.verify(token) if row.status == "converted" else None
-            asked = before.id if before is not None else row.id
+            asked, ttl_ms = before.id if before is not None else row.id, round(row.ttl * 1000)
             proved.append(
-                ProvedSeats(asked, row.status, row.id, fields.feature, fields.count, row.ttl, code)
+                ProvedSeats(
+                    asked, row.status, row.id, fields.feature, fields.count, ttl_ms, code_signature
+                )
             )
-        response.proof = self._signer.sign_proof(nonce, proved)
-        response.proof.codes = list(codes) or None
+        # A response that renews nothing, such as the first one of a failover, has nothing to prove.
+        # Clients of the earlier formats were promised a signature on every response.
+        if proved or (version < 3 and not is_forwarded):
+            response.proof = self._signer.sign_proof(nonce, proved)
+            response.proof.codes = list(codes) or None
 
     def _find_locally_renewed(self, row: HeartbeatResult) -> LedgerCheckout | None:
         """Return the checkout of a heartbeat result, unless it failed or a peer renewed it."""
-        is_local = row.ttl is not None and row.server in (None, self._context.name)
+        is_local = row.ttl is not None and row.server in (None, self._server)
         return self._grants.ledger.get(row.id) if is_local else None
 
     def _find_provable_remote_checkout(
@@ -388,7 +403,8 @@ class ProofIssuer:
 
 def _limit_ttl(ttl_s: float, terms: str) -> float:
     """Return the time to live of a seat whose license terms may limit it."""
-    return min(ttl_s, float(parse_terms(terms).max_ttl) or ttl_s)
+    max_ttl_s = parse_terms(terms).max_ttl
+    return float(max_ttl_s) if 0 < max_ttl_s < ttl_s else ttl_s
 
 
 async def _as_awaitable(result: _Response[HeartbeatAnswer]) -> _Response[HeartbeatAnswer]:
@@ -403,6 +419,6 @@ def _select_reacquired_results(response: HeartbeatAnswer | Problem) -> list[Hear
 
 
 def _grants_in_response(response: object) -> list[Authorization]:
-    if isinstance(response, CheckoutsAnswer):
-        return response.authorizations
-    return [response] if isinstance(response, Authorization) else []
+    if isinstance(response, Authorization):
+        return [response]
+    return response.authorizations if isinstance(response, CheckoutsAnswer) else []

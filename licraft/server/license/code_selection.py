@@ -11,7 +11,7 @@ import hashlib
 import math
 from collections import Counter
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import timedelta
 
 from msgspec import Struct, structs
@@ -32,7 +32,6 @@ from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner, ProvableSeats
 from licraft.server.license.terms import COUNTING_MIN_VERSION, DEFAULT_OFFLINE_S, CodeGroup
 from licraft.server.seats.token_fields import TokenFields
-from licraft.util.memoization import memoize_by
 
 _MAX_CACHE_ENTRIES = 10_000
 
@@ -62,7 +61,7 @@ def has_options(options: Mapping[str, str], required: tuple[str, ...]) -> bool:
     return not required or {f"{name}={text}" for name, text in options.items()}.issuperset(required)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class CodeSelection:
     """The groups of license codes that a checkout may use, best first."""
 
@@ -72,6 +71,14 @@ class CodeSelection:
     demand: TermsDemand | None
     """The terms for a quota claim, or None if there are none or the pool cannot count them yet."""
     needs_claim: bool
+    best_key: str = field(init=False)
+    """The key of the first of `groups`, or "" if there is none."""
+    by_key: dict[str, CodeGroup] = field(init=False)
+
+    def __post_init__(self) -> None:
+        """Index the groups, which every checkout and heartbeat with a proof looks up."""
+        self.by_key = {group.key: group for group in self.groups}
+        self.best_key = next(iter(self.by_key), "")
 
 
 class CodeSelector:
@@ -83,14 +90,17 @@ class CodeSelector:
         self._replicated = replicated
         self._licenses = licenses
         self._signer = signer
-        self._cache = memoize_by(
-            dict[tuple[str, CodeFilter], CodeSelection],
-            key=lambda: (licenses.terms, licenses.vendor_keys, replicated.state.members_index),
-        )
+        self._cache: dict[tuple[str, CodeFilter], CodeSelection] = {}
+        self._cached_for: tuple[object, ...] = ()
 
     def select(self, feature: str, wanted: CodeFilter) -> CodeSelection:
         """Return the codes that fit. If none that fit can give a proof, return those without."""
-        known = self._cache()
+        known, licenses = self._cache, self._licenses
+        # This is `memoize_by` written out, because its two calls would cost as much as the lookup.
+        source = licenses.terms, licenses.vendor_keys, self._replicated.state.members_index
+        if source != self._cached_for:
+            self._cached_for = source
+            known.clear()
         found = known.get((feature, wanted))
         if found is None:
             if len(known) > _MAX_CACHE_ENTRIES:
@@ -197,7 +207,7 @@ class CodeSelector:
         if provable is None:
             return None
         key, counted = self.terms_of(id, fields), claim.proved_terms if claim else ()
-        own = next((group for group in selection.groups if group.key == key), None)
+        own = selection.by_key.get(key)
         if counted and all(each in provable.groups for each, _ in counted):
             return own
         if provable.needs_counting and (selection.demand or not (claim and claim.proved)):
@@ -225,7 +235,7 @@ class CodeSelector:
     def has_fitting_terms(self, id: str, feature: str, wanted: CodeFilter) -> bool:
         """Return whether a request could take over a checkout's seats without changing terms."""
         key = self.terms_of(id)
-        return not key or any(group.key == key for group in self.select(feature, wanted).groups)
+        return not key or key in self.select(feature, wanted).by_key
 
     def restrict_to_booking(self, id: str, feature: str, demand: TermsDemand) -> TermsDemand:
         """Limit a job step to the options of those booked seats that no other step has proved."""

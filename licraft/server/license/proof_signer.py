@@ -15,13 +15,11 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from msgspec import Struct
-
 from licraft.core.license import CodeStatus, LicenseCode, license_code_statuses
 from licraft.core.state import PoolState
 from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
-from licraft.schema.license_proofs import Proof, proof_text, proof_version
+from licraft.schema.license_proofs import Proof, ProvedSeats, encode_signed_message, proof_version
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.license.terms import COUNTING_MIN_VERSION, CodeGroup, group_codes
@@ -45,18 +43,6 @@ class ProvableSeats:
     other_seats: int
     needs_counting: bool
     """Whether seats with a proof are counted, because there are other seats or several terms."""
-
-
-class ProvedSeats(Struct, frozen=True, gc=False):
-    """One checkout in a license proof. `schema.license_proofs.proof_text` explains the fields."""
-
-    asked: str
-    status: str
-    id: str
-    feature: str
-    count: int
-    ttl: float
-    code: str
 
 
 class PartlyProvableFeature(NamedTuple):
@@ -84,9 +70,9 @@ class ProofSigner:
         """`vendor_keys` returns the public keys with which this server verifies license codes."""
         self._context = context
         self._vendor_keys = vendor_keys
-        self._key = memoize_by(
-            lambda: PoolKey(context.state.secret), key=lambda: context.state.secret
-        )
+        self._server = context.name
+        self._key: PoolKey | None = None
+        self._key_secret = ""
         self._provable_cache = memoize_by(
             dict[tuple[str, tuple[str, ...]], ProvableSeats], key=self._cache_dependencies
         )
@@ -96,21 +82,17 @@ class ProofSigner:
 
     def sign_proof(self, nonce: str, seats: Sequence[ProvedSeats]) -> Proof:
         """Sign a license proof for `seats`, in the newest format that the client reads."""
-        key, version = self.key, proof_version(nonce)
-        text = proof_text(
-            nonce,
-            self._context.name,
-            key.public,
-            [(each.id, each.feature, each.count, each.ttl) for each in seats],
-            [(each.asked, each.status) for each in seats] if version > 1 else None,
-            [each.code for each in seats] if version > 2 else None,
-        )
-        return Proof(key.public, self._context.name, key.sign(text))
+        key, server = self.key, self._server
+        text = encode_signed_message(proof_version(nonce), nonce, server, key.public, seats)
+        return Proof(key.public, server, key.sign(text))
 
     @property
     def key(self) -> PoolKey:
         """The pool's key pair."""
-        return self._key()
+        secret = self._context.replicated.state.secret
+        if self._key is None or secret != self._key_secret:
+            self._key, self._key_secret = PoolKey(secret), secret
+        return self._key
 
     def counts_proved_seats(self, feature: str) -> bool:
         """Return whether the feature's seats with a proof are counted for any vendor's clients."""

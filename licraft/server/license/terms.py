@@ -38,6 +38,8 @@ class CodeGroup:
     terms: SeatTerms
     seats: int
     code: LicenseCode
+    code_signature: str
+    """The vendor's signature on `code`, by which a license proof identifies it."""
 
     @property
     def max_offline_s(self) -> float:
@@ -56,7 +58,8 @@ def group_codes(codes: Iterable[LicenseCode]) -> dict[str, CodeGroup]:
     for code in codes:
         terms = terms_of_code(code)
         before = groups[terms.key].seats if terms.key in groups else 0
-        groups[terms.key] = CodeGroup(terms.key, terms, before + code.count + code.overdraft, code)
+        seats, signature = before + code.count + code.overdraft, code.code.rpartition(".")[2]
+        groups[terms.key] = CodeGroup(terms.key, terms, seats, code, signature)
 
     def rank(group: CodeGroup) -> tuple[object, ...]:
         is_bound, last = group.code.pool_key is not None, group.code.expires or date.max
