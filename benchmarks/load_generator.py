@@ -19,8 +19,6 @@ from typing import Literal
 
 from benchmarks.systems import FEATURE, Endpoint, pin_to_core
 
-_SOURCE = Path(__file__).resolve().parent / "cycles"
-_PROGRAM = Path("build/cycles")
 _CORE = 1
 
 
@@ -89,7 +87,7 @@ def run_load(
     workload: Workload = MINIMAL,
 ) -> LoadResult:
     """Have each client repeatedly check a seat out and in, or with `renew`, renew one seat."""
-    command = [str(_build_load_generator()), "-system", system, *workload.build_flags(served)]
+    command = [str(build_go_program("cycles")), "-system", system, *workload.build_flags(served)]
     command += ["-connections", str(connections), "-seconds", str(seconds)]
     command += ["-renew"] if renew else []
     with subprocess.Popen(
@@ -164,10 +162,10 @@ def user_and_system_cpu_s(pids: Sequence[int]) -> tuple[float, float]:
 
 
 @cache
-def _build_load_generator() -> Path:
-    """Compile the Go load generator and return its path."""
+def build_go_program(name: str) -> Path:
+    """Compile the Go program in the directory `benchmarks/NAME`, and return its path."""
     if shutil.which("go") is None:
         sys.exit("Go is needed for the clients (Debian: apt-get install golang-go)")
-    program = _PROGRAM.resolve()
-    subprocess.run(["go", "build", "-o", str(program), "."], cwd=_SOURCE, check=True)
+    program, source = Path("build", name).resolve(), Path(__file__).resolve().parent / name
+    subprocess.run(["go", "build", "-o", str(program), "."], cwd=source, check=True)
     return program

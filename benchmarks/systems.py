@@ -31,6 +31,7 @@ from licraft.licensing.license_file import write_license_file
 from licraft.provisioning.pool_files import (
     PEER_PORT_OFFSET,
     PlannedPool,
+    PlannedServer,
     plan_local_servers,
     write_new_pool_files,
 )
@@ -183,7 +184,7 @@ def run_licraft_pool(
     """
     with tempfile.TemporaryDirectory(prefix="licraft-bench-") as place:
         folder = Path(place) / "pool"
-        planned = plan_local_servers(servers, _find_free_port_range(servers + processes))
+        planned = _plan_servers(servers, processes)
         plan = PlannedPool(POOL, tuple(replace(each, https=setup.https) for each in planned))
         write_new_pool_files(folder, plan, datetime.now(UTC))
         key = write_keys(Path(place) / "vendor")
@@ -329,6 +330,13 @@ def wait_until_deployed(pool: Cluster, seats: Mapping[str, int]) -> None:
             _poll_until(f"{url}/readyz", partial(_is_ready, client, url))
         for url in pool.urls.values():
             _poll_until(f"the seats at {url}", partial(_is_deployed, client, url, seats))
+
+
+def _plan_servers(servers: int, processes: int) -> list[PlannedServer]:
+    """Choose free ports for the servers. Several processes need one more port each."""
+    ports = 1 if processes == 1 else 1 + processes
+    first = _find_free_port_range(servers * ports)
+    return [plan_local_servers(servers, first + n * (ports - 1))[n] for n in range(servers)]
 
 
 def _install_user_limit(pool: Cluster, limit: int) -> None:

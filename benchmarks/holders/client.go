@@ -1,0 +1,185 @@
+package main
+
+// One application with one seat: its checkout, its validity and its order of servers, as in
+// licraft/client/validity.py and servers.py.
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand"
+	"sync"
+	"time"
+)
+
+// A client's goroutines hold its lock except while they wait, so they take turns like asyncio tasks.
+type client struct {
+	sync.Mutex
+	changed   sync.Cond
+	number    int
+	name      string
+	transport *transport
+	timeouts  adaptiveTimeout
+	servers   serverList
+	failedAt  map[string]float64
+
+	id, token   string
+	home, owner string // the URL for the next heartbeat, and the name of the seat's server
+	sentAt      float64
+	ttlS        float64
+	dueAt       float64
+	overdueAt   float64 // when the first heartbeat since the last renewal was due
+	renewedAt   float64 // the last heartbeat with the status `renewed`
+	failures    int
+	lost        bool
+}
+
+type serverList struct {
+	Version int64
+	List    []struct{ Name, URL string }
+}
+
+// result is a granted checkout, or the result of a heartbeat.
+type result struct {
+	ID, Status, Token, Server, Code string
+	TTL                             float64
+	RetryAfter                      float64 `json:"retry_after"`
+	DownIndex                       int64   `json:"down_index"`
+	LicenseCode                     *int    `json:"license_code"`
+}
+
+func newClient(number int) *client {
+	c := &client{number: number, transport: newTransport(number), failedAt: map[string]float64{}}
+	c.name = fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())
+	c.changed.L = c
+	return c
+}
+
+func (c *client) run() {
+	c.Lock()
+	defer c.Unlock()
+	c.checkOut()
+	for c.isValid() {
+		c.waitFor(min(c.dueAt-now(), c.remainingS()), func() bool { return false })
+		c.renew()
+	}
+}
+
+// waitFor waits until `done` is true or the time is up, and returns `done`.
+func (c *client) waitFor(seconds float64, done func() bool) bool {
+	expired := false
+	timer := time.AfterFunc(duration(seconds), func() {
+		c.Lock()
+		defer c.Unlock()
+		expired = true
+		c.changed.Broadcast()
+	})
+	defer timer.Stop()
+	for !done() && !expired {
+		c.changed.Wait()
+	}
+	return done()
+}
+
+// spawn starts a task, and returns a flag that is set when the task is done.
+func (c *client) spawn(task func()) *bool {
+	done := false
+	go func() {
+		c.Lock()
+		defer c.Unlock()
+		task()
+		done = true
+		c.changed.Broadcast()
+	}()
+	return &done
+}
+
+func (c *client) post(ctx context.Context, r request) response {
+	c.Unlock()
+	defer c.Lock()
+	return c.transport.post(ctx, r)
+}
+
+// checkOut gets a seat from the configured server. Unlike a real client, it tries no other server,
+// because the benchmark needs all seats on one.
+func (c *client) checkOut() {
+	id, nonce := fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64()), makeNonce()
+	who := map[string]any{
+		"id": c.name, "user": fmt.Sprint("user", c.number), "host": fmt.Sprint("ws", c.number),
+		"pid": 1000 + c.number, "app": "holders",
+	}
+	body, _ := json.Marshal(map[string]any{
+		"feature": config.Feature, "id": id, "client": who, "nonce": nonce, "wait": 10,
+	})
+	for {
+		got := c.post(context.Background(), request{
+			url: config.URL, path: "/v1/authorizations", body: body,
+			connectS: 30, readS: 30, claim: func() bool { return true },
+		})
+		var grant struct {
+			result
+			Servers *serverList
+			Proof   *proof
+		}
+		json.Unmarshal(got.body, &grant) // an unreadable response has no proof
+		grant.Status = "granted"
+		if got.status == 201 && c.isProved(grant.Proof, nonce, id, grant.result) {
+			c.updateServers(grant.Servers)
+			c.id, c.token, c.owner, c.home = grant.ID, grant.Token, grant.Server, got.url
+			c.sentAt, c.ttlS = got.sentAt, grant.TTL
+			c.dueAt = c.sentAt + heartbeatDelay(c.ttlS, firstHeartbeatEarly)
+			c.overdueAt = c.dueAt
+			return
+		}
+		record(func(r *Report) { r.Problems[fmt.Sprint("checkout ", got.status, grant.Code)]++ })
+		c.waitFor(1+rand.Float64(), func() bool { return false })
+	}
+}
+
+func (c *client) remainingS() float64 { return max(0, c.sentAt+c.ttlS-now()) }
+
+// isValid returns whether the client may use its seat. An expired seat is lost for good.
+func (c *client) isValid() bool {
+	if c.token != "" && c.remainingS() == 0 {
+		c.lose("expired")
+	}
+	return c.token != "" && !c.lost
+}
+
+func (c *client) lose(reason string) {
+	if !c.lost {
+		c.lost = true
+		record(func(r *Report) { r.Lost[reason]++; r.LeastValidS = 0 })
+	}
+}
+
+func (c *client) updateServers(servers *serverList) {
+	if servers != nil && servers.Version > c.servers.Version {
+		c.servers = *servers
+	}
+}
+
+// walk returns a function that yields each server once, in failover order, and then "".
+func (c *client) walk(home string, trustHome bool) func() string {
+	tried := map[string]bool{}
+	return func() string {
+		urls := []string{home}
+		for _, server := range c.servers.List {
+			urls = append(urls, server.URL)
+		}
+		best, lowest := "", 0.0
+		for _, url := range urls {
+			rank := 0.0 // Suspected servers come last, the oldest failure first.
+			if at, failed := c.failedAt[url]; url == home && trustHome {
+				rank = -1
+			} else if failed && now() < at+c.ttlS {
+				rank = at
+			}
+			if !tried[url] && (best == "" || rank < lowest) {
+				best, lowest = url, rank
+			}
+		}
+		tried[best] = true
+		return best
+	}
+}

@@ -1,0 +1,3 @@
+module licraft/holders
+
+go 1.19

@@ -1,0 +1,130 @@
+// Command holders runs thousands of licraft clients, each with one proved seat and its own TLS
+// connections. benchmarks/mass_failover.py starts it.
+//
+// It reads a Config as one line of JSON, and starts the clients. It then responds to each further
+// line with a Report. The line "mark" first resets the report's statistics. It exits at end of input.
+package main
+
+import (
+	"bufio"
+	"crypto/ed25519"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"log"
+	"math"
+	"math/rand"
+	"os"
+	"sync"
+	"time"
+)
+
+// Config describes the pool and the clients of this process.
+type Config struct {
+	URL       string // the server at which all clients check out
+	Token     string
+	CA        string // PEM
+	Feature   string
+	VendorKey []byte // the vendor's raw Ed25519 public key
+	First     int    // the number of this process's first client
+	Clients   int
+	StartS    float64 // the clients start evenly within this time
+	Released  bool    // behave like the clients of earlier releases
+}
+
+// Report is the state of all clients, and what they have seen since the last mark.
+type Report struct {
+	Held          int            // seats that are valid
+	Lost          map[string]int // seats that ended, by reason
+	Owners        map[string]int // valid seats, by the server that has them
+	Open          map[string]int // open connections, by URL
+	Settled       int            // seats whose last heartbeat was a plain renewal, since the mark
+	Moved         int            // seats that got a new token
+	LastMoveS     float64        // seconds from the mark to the last such move
+	LeastValidS   float64        // the least validity that a seat had left at its renewal
+	WorstRequestS float64        // the slowest response, including its connection
+	WorstRenewalS float64        // the longest time from a due heartbeat to the seat's renewal
+	Dials         int            // TLS handshakes begun
+	Handshakes    int            // TLS handshakes completed
+	Resumed       int            // of those, resumed sessions
+	Proofs        int            // proofs verified
+	BadProofs     int
+	Problems      map[string]int // error responses, by code
+}
+
+var (
+	config    Config
+	roots     = x509.NewCertPool()
+	vendorKey ed25519.PublicKey
+	began     = time.Now()
+
+	statsLock sync.Mutex
+	stats     = Report{Lost: map[string]int{}, Open: map[string]int{}, Problems: map[string]int{}}
+	markS     float64
+)
+
+// now returns monotonic seconds. All times are float seconds, as in the Python client.
+func now() float64 { return time.Since(began).Seconds() }
+
+func duration(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
+
+func record(change func(*Report)) {
+	statsLock.Lock()
+	defer statsLock.Unlock()
+	change(&stats)
+}
+
+func mark() {
+	record(func(r *Report) {
+		markS = now()
+		*r = Report{
+			Lost: r.Lost, Open: r.Open, BadProofs: r.BadProofs,
+			Problems: map[string]int{}, LeastValidS: math.MaxFloat32,
+		}
+	})
+}
+
+func report(clients []*client) []byte {
+	held, settled, owners := 0, 0, map[string]int{}
+	for _, c := range clients {
+		c.Lock()
+		if c.isValid() {
+			held++
+			owners[c.owner]++
+			if c.renewedAt > markS {
+				settled++
+			}
+		}
+		c.Unlock()
+	}
+	var line []byte
+	record(func(r *Report) {
+		r.Held, r.Settled, r.Owners = held, settled, owners
+		line, _ = json.Marshal(r) // cannot fail: all numbers are finite
+	})
+	return line
+}
+
+func main() {
+	input := bufio.NewScanner(os.Stdin)
+	if !input.Scan() || json.Unmarshal(input.Bytes(), &config) != nil {
+		log.Fatal("expected the configuration as one line of JSON")
+	}
+	if !roots.AppendCertsFromPEM([]byte(config.CA)) {
+		log.Fatal("the configuration has no CA certificate")
+	}
+	vendorKey = config.VendorKey
+	rand.Seed(time.Now().UnixNano())
+	mark()
+	clients := make([]*client, config.Clients)
+	for i := range clients {
+		clients[i] = newClient(config.First + i)
+		time.AfterFunc(duration(config.StartS*float64(i)/float64(len(clients))), clients[i].run)
+	}
+	for input.Scan() {
+		if input.Text() == "mark" {
+			mark()
+		}
+		fmt.Printf("%s\n", report(clients))
+	}
+}

@@ -1,0 +1,201 @@
+package main
+
+// One request to one server, as in licraft/client/transport.py and connecting.py.
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	connectTimeoutS   = 1.0
+	tlsTimeoutFactor  = 3.0
+	clientsPerAddress = 1000
+	// IP_BIND_ADDRESS_NO_PORT in ip(7). Without it, bind searches for a port that is wholly unused.
+	bindAddressNoPort = 24
+)
+
+type connection struct {
+	*tls.Conn
+	url     string
+	reader  *bufio.Reader
+	closing sync.Once
+}
+
+// abort closes the connection without waiting for the server.
+func (c *connection) abort() {
+	c.closing.Do(func() {
+		c.NetConn().Close()
+		record(func(r *Report) { r.Open[c.url]-- })
+	})
+}
+
+// response has status 0 if the server did not respond.
+type response struct {
+	url    string
+	sentAt float64
+	status int
+	body   []byte
+}
+
+type request struct {
+	url, path string
+	body      []byte
+	// Time limits for the TCP connection, for the TLS handshake and for the response.
+	connectS, handshakeS, readS float64
+	// claim is called once the connection is ready. The request is sent only if it returns true.
+	claim func() bool
+}
+
+// transport keeps one client's idle connections and TLS sessions.
+type transport struct {
+	lock   sync.Mutex
+	idle   map[string]*connection
+	dialer net.Dialer
+	tls    *tls.Config
+}
+
+func newTransport(number int) *transport {
+	t := &transport{idle: map[string]*connection{}}
+	t.dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 0, 0, byte(2+number/clientsPerAddress))}
+	t.dialer.KeepAlive = 20 * time.Second
+	t.dialer.Control = func(_, _ string, raw syscall.RawConn) error {
+		return raw.Control(func(fd uintptr) {
+			syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, bindAddressNoPort, 1)
+		})
+	}
+	t.tls = &tls.Config{RootCAs: roots, ServerName: "127.0.0.1"}
+	if !config.Released {
+		t.tls.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+	}
+	return t
+}
+
+func (t *transport) connect(ctx context.Context, r request) *connection {
+	dialing, cancel := context.WithTimeout(ctx, duration(r.connectS))
+	defer cancel()
+	handshaking, cancel := context.WithTimeout(ctx, duration(r.connectS+r.handshakeS))
+	defer cancel()
+	socket, err := t.dialer.DialContext(dialing, "tcp", strings.TrimPrefix(r.url, "https://"))
+	if err != nil {
+		return nil
+	}
+	record(func(r *Report) { r.Dials++ })
+	secure := tls.Client(socket, t.tls)
+	if secure.HandshakeContext(handshaking) != nil {
+		socket.Close()
+		return nil
+	}
+	resumed := secure.ConnectionState().DidResume
+	record(func(report *Report) {
+		report.Handshakes++
+		report.Open[r.url]++
+		if resumed {
+			report.Resumed++
+		}
+	})
+	return &connection{Conn: secure, url: r.url, reader: bufio.NewReaderSize(secure, 512)}
+}
+
+// acquire takes the idle connection to a URL, unless the server has closed it.
+func (t *transport) acquire(url string) *connection {
+	t.lock.Lock()
+	c := t.idle[url]
+	delete(t.idle, url)
+	t.lock.Unlock()
+	if c != nil && isReadable(c.NetConn().(*net.TCPConn)) {
+		c.abort()
+		return nil
+	}
+	return c
+}
+
+func (t *transport) release(c *connection) {
+	t.lock.Lock()
+	defer t.lock.Unlock()
+	if old := t.idle[c.url]; old != nil {
+		old.abort()
+	}
+	t.idle[c.url] = c
+}
+
+func isReadable(socket *net.TCPConn) bool {
+	var err error
+	if raw, closed := socket.SyscallConn(); closed == nil {
+		raw.Control(func(fd uintptr) {
+			_, _, err = syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK)
+		})
+	}
+	return err != syscall.EAGAIN
+}
+
+// post sends a request, and repeats it once if a reused connection turns out to be broken.
+func (t *transport) post(ctx context.Context, r request) response {
+	result := response{url: r.url, sentAt: now()}
+	kept := t.acquire(r.url)
+	if broken := t.send(ctx, kept, r, &result); broken && kept != nil {
+		t.send(ctx, nil, r, &result)
+	}
+	if tookS := now() - result.sentAt; result.status != 0 {
+		record(func(r *Report) { r.WorstRequestS = max(r.WorstRequestS, tookS) })
+	}
+	return result
+}
+
+func (t *transport) send(ctx context.Context, c *connection, r request, into *response) (broken bool) {
+	if c == nil {
+		if c = t.connect(ctx, r); c == nil {
+			return false
+		}
+	}
+	if !r.claim() {
+		c.abort()
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, duration(r.readS))
+	defer cancel()
+	done := make(chan bool)
+	go func() { done <- c.exchange(r, into) }()
+	select {
+	case reusable := <-done:
+		if reusable {
+			t.release(c)
+		} else {
+			c.abort()
+		}
+		return into.status == 0
+	case <-ctx.Done():
+		c.abort()
+		<-done
+		return false
+	}
+}
+
+// exchange writes a request and reads its response. It returns whether the connection is reusable.
+func (c *connection) exchange(r request, into *response) bool {
+	const format = "POST %s HTTP/1.1\r\nhost: %s\r\naccept: application/json\r\n" +
+		"accept-encoding: identity\r\nuser-agent: licraft-holders\r\nauthorization: Bearer %s\r\n" +
+		"content-type: application/json\r\ncontent-length: %d\r\n\r\n%s"
+	host := strings.TrimPrefix(r.url, "https://")
+	if _, err := fmt.Fprintf(c, format, r.path, host, config.Token, len(r.body), r.body); err != nil {
+		return false
+	}
+	head, err := http.ReadResponse(c.reader, nil)
+	if err != nil {
+		return false
+	}
+	if into.body, err = io.ReadAll(head.Body); err != nil {
+		return false
+	}
+	into.status = head.StatusCode
+	return !head.Close
+}

@@ -1,0 +1,164 @@
+"""Applications that each hold one proved seat, for `benchmarks.mass_failover`.
+
+`GoHolders` runs thousands of them with the Go program in `benchmarks/holders`, which imitates the
+Python client. `PythonHolders` runs a few dozen real clients as a cross-check.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from benchmarks.load_generator import build_go_program
+from benchmarks.systems import Cluster
+from licraft.client import Client, Seat
+
+_CLIENTS_PER_PROCESS = 5000
+"""A client can have a connection to each server, and a process may be limited to 20,000 files."""
+_SAMPLE_S = 0.05
+
+
+class HolderReport(msgspec.Struct, rename="pascal"):
+    """The state of many holders. `Report` in `holders/main.go` describes the fields."""
+
+    held: int
+    lost: dict[str, int]
+    owners: dict[str, int]
+    open: dict[str, int]
+    settled: int
+    moved: int
+    last_move_s: float
+    least_valid_s: float
+    worst_request_s: float
+    worst_renewal_s: float
+    dials: int
+    handshakes: int
+    resumed: int
+    proofs: int
+    bad_proofs: int
+    problems: dict[str, int]
+
+
+@dataclass(frozen=True, slots=True)
+class GoHolders:
+    """The running processes of the Go program."""
+
+    processes: list[subprocess.Popen[bytes]]
+
+    def report(self, *, reset: bool = False) -> HolderReport:
+        """Combine the reports of all processes. With `reset`, their statistics start again."""
+        for process in self.processes:
+            _send_line(process, "mark" if reset else "report")
+        reports = [_read_report(process) for process in self.processes]
+        fields = zip(*map(msgspec.structs.astuple, reports), strict=True)
+        named = zip(HolderReport.__struct_fields__, fields, strict=True)
+        return HolderReport(*(_combine(name, values) for name, values in named))
+
+
+def _combine(field: str, values: tuple[Any, ...]) -> Any:
+    if isinstance(values[0], dict):
+        return dict(sum(map(Counter, values), Counter[str]()))
+    if field.endswith("_s"):
+        return min(values) if field.startswith("least") else max(values)
+    return sum(values)
+
+
+def _send_line(process: subprocess.Popen[bytes], line: str) -> None:
+    assert process.stdin is not None
+    process.stdin.write(f"{line}\n".encode())
+    process.stdin.flush()
+
+
+def _read_report(process: subprocess.Popen[bytes]) -> HolderReport:
+    assert process.stdout is not None
+    if not (line := process.stdout.readline()):
+        sys.exit("the Go clients exited without a report")
+    return msgspec.json.decode(line, type=HolderReport)
+
+
+@contextmanager
+def run_go_holders(
+    pool: Cluster, url: str, feature: str, clients: int, start_s: float, *, released: bool
+) -> Iterator[GoHolders]:
+    """Start `clients` holders within `start_s` seconds. They all check out at `url`."""
+    assert pool.ca is not None
+    assert pool.vendor is not None
+    program = build_go_program("holders")
+    config = {
+        "URL": url,
+        "Token": pool.client_token,
+        "CA": pool.ca.read_text(),
+        "Feature": feature,
+        "VendorKey": base64.b64encode(pool.vendor.public.key.public_bytes_raw()).decode(),
+        "StartS": start_s,
+        "Released": released,
+    }
+    environ, pipe = os.environ | {"GOMAXPROCS": "1"}, subprocess.PIPE
+    with ExitStack() as running:
+        processes = []
+        for first in range(0, clients, _CLIENTS_PER_PROCESS):
+            process = subprocess.Popen([program], stdin=pipe, stdout=pipe, env=environ)
+            processes.append(running.enter_context(process))
+            count = min(_CLIENTS_PER_PROCESS, clients - first)
+            _send_line(process, json.dumps(config | {"First": first, "Clients": count}))
+        yield GoHolders(processes)
+
+
+class PythonHolders:
+    """The seats of real clients, and the least validity that any of them has had left."""
+
+    def __init__(self, seats: list[Seat]) -> None:
+        self.seats = seats
+        self.least_valid_s = math.inf
+        self.last_move_at = 0.0
+        """When a seat last changed its server, by `time.monotonic`."""
+
+    def watch(self, stop: threading.Event) -> None:
+        """Sample the seats until `stop` is set."""
+        servers = [seat.server for seat in self.seats]
+        while not stop.wait(_SAMPLE_S):
+            self.least_valid_s = min(self.least_valid_s, *(seat.remaining for seat in self.seats))
+            before, servers = servers, [seat.server for seat in self.seats]
+            if servers != before:
+                self.last_move_at = time.monotonic()
+
+    def count_lost(self) -> int:
+        """Return how many seats have been lost, or have expired and been reacquired."""
+        return sum(not seat.valid or seat.last_gap is not None for seat in self.seats)
+
+
+@contextmanager
+def run_python_holders(
+    pool: Cluster, url: str, feature: str, clients: int
+) -> Iterator[PythonHolders]:
+    """Have `clients` real clients check out one seat each at `url`."""
+    with ExitStack() as running:
+        seats = []
+        for number in range(clients):
+            client = Client(
+                [url],
+                pool.client_token,
+                user=f"python{number}",
+                verify=pool.ca,
+                vendor_key=pool.folder / "vendor.pub",
+            )
+            seats.append(running.enter_context(client).checkout(feature, wait=30))
+        holders, stop = PythonHolders(seats), threading.Event()
+        watcher = threading.Thread(target=holders.watch, args=(stop,))
+        watcher.start()
+        running.callback(watcher.join)
+        running.callback(stop.set)
+        yield holders
