@@ -4,9 +4,15 @@ A class that msgspec reads or writes cannot be in one of them: mypyc drops what 
 beside the fields.
 """
 
+import gc
 import os
+import re
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from setuptools import setup
+from setuptools import Extension, setup
+from setuptools.command.build_ext import build_ext
 
 HOT = """
     licraft/api/access.py
@@ -44,13 +50,94 @@ HOT = """
     licraft/server/seats/waiters.py
 """
 
-compiled = []
-if os.environ.get("LICRAFT_COMPILE") == "1":
-    from mypyc.build import mypycify
+FLAGS = ["-fno-plt", "-w"]
+"""Call Python's C API without a detour, and spend no time on warnings about generated code."""
+BATCHES = 6
+"""The modules are compiled in batches, because each run of the compiler parses the same headers."""
+MAX_JOBS = 4
+"""Limits memory use, also in a container that may use only a fraction of the CPUs that it sees."""
 
+COLD_FUNCTION = re.compile(r"^\w.*\b(CPy\w+(?:_top_level__|_gen___\w+))\(.*\) \{$", re.MULTILINE)
+"""A module's initialization or a part of a coroutine: much code that is not worth optimizing."""
+DEFINE_UNOPTIMIZED = """
+#ifdef __clang__
+#define UNOPTIMIZED __attribute__((optnone, noinline))
+#else
+#define UNOPTIMIZED __attribute__((optimize("O0", "wrapv")))
+#endif
+"""
+
+
+def generate_extensions() -> list[Extension]:
+    """Translate the hot modules to C. Return their shared library, then a shim for each module."""
+    from mypyc.build import mypycify  # Only a compiled build has mypy installed.
+
+    paths = HOT.split()
+    print(f"licraft: compiling {len(paths)} modules, about 30 s on two cores", file=sys.stderr)
     options = ["--config-file=", "--ignore-missing-imports"]
-    # CFLAGS=-O0 takes half the time, for who only wants to see that it works.
-    level = "0" if "-O0" in os.environ.get("CFLAGS", "").split() else "3"
-    compiled = mypycify([*options, *HOT.split()], opt_level=level, debug_level="0")
+    extensions = mypycify([*options, *paths], opt_level="1", debug_level="0", multi_file=True)
+    gc.freeze()  # Collecting mypy's syntax trees would take seconds, at the latest on exit.
+    return extensions
 
-setup(ext_modules=compiled)
+
+def split_evenly(sources: list[Path]) -> list[list[Path]]:
+    """Split source files into batches of about equal size."""
+    batches: list[list[Path]] = [[] for _ in range(BATCHES)]
+    for source in sorted(sources, key=os.path.getsize, reverse=True):
+        min(batches, key=lambda batch: sum(map(os.path.getsize, batch))).append(source)
+    return batches
+
+
+def join_sources(sources: list[Path]) -> str:
+    """Return the C code of all `sources`, with the cold functions marked."""
+    code = "\n".join(source.read_text("utf-8") for source in sources)
+    return DEFINE_UNOPTIMIZED + COLD_FUNCTION.sub(r"UNOPTIMIZED \g<0>", code)
+
+
+def count_jobs() -> int:
+    """Return how many compilers to run at once."""
+    if hasattr(os, "sched_getaffinity"):
+        return min(len(os.sched_getaffinity(0)), MAX_JOBS)
+    return min(os.cpu_count() or 1, MAX_JOBS)
+
+
+class ParallelBuildExt(build_ext):
+    """Compiles the sources of one extension in parallel, which setuptools cannot do."""
+
+    def build_extensions(self) -> None:
+        """Build the shared library and the shims."""
+        # An earlier build may have compiled other modules, which would hide their Python source.
+        for stale in Path(self.build_lib).rglob("*.so"):
+            stale.unlink()
+        library, *shims = self.extensions
+        sources = list(map(Path, library.sources))
+        modules = [source for source in sources if source.name.startswith("__native")]
+        runtime = [source for source in sources if source not in modules]
+        # mypyc's runtime library has the only tight loops. The modules mostly call Python's C API.
+        batches = [(runtime, "-O3"), *((batch, "-O1") for batch in split_evenly(modules))]
+        with ThreadPoolExecutor(count_jobs()) as pool:
+            objects = [
+                pool.submit(self.compile_batch, library, number, batch, level)
+                for number, (batch, level) in enumerate(batches)
+            ]
+            list(pool.map(self.build_extension, shims))
+        library.sources, library.extra_objects = [], [each.result() for each in objects]
+        self.build_extension(library)
+
+    def compile_batch(self, library: Extension, number: int, batch: list[Path], level: str) -> str:
+        """Compile a batch of sources, and return the object file. A level in CFLAGS overrides."""
+        source = batch[0].with_name(f"batch{number}.c")
+        source.write_text(join_sources(batch), "utf-8")
+        levels = [flag for flag in os.environ.get("CFLAGS", "").split() if flag.startswith("-O")]
+        return self.compiler.compile(
+            [str(source)],
+            output_dir=self.build_temp,
+            include_dirs=library.include_dirs,
+            extra_postargs=[*library.extra_compile_args, *FLAGS, level, *levels],
+        )[0]
+
+
+if os.environ.get("LICRAFT_COMPILE") == "1":
+    setup(ext_modules=generate_extensions(), cmdclass={"build_ext": ParallelBuildExt})
+else:
+    setup()
