@@ -1,0 +1,3 @@
+module licraft/handshakes
+
+go 1.19
