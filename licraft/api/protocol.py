@@ -15,7 +15,7 @@ import contextvars
 import logging
 import socket
 import struct
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
@@ -42,6 +42,9 @@ _EVENTS_PATH = "/v1/events"
 _MAX_CACHED_HEADERS = 4096
 _MAX_UNSENT: Final = 256
 _MAX_REQUESTS_PER_ITERATION: Final = 256
+_SPARE_CONNECTIONS: Final = 64
+"""How far the connection limit may be exceeded while evicted connections are still closing."""
+_WAITING_ROUTES: Final = ("checkout", "checkout_all")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +54,12 @@ class ConnectionLimits:
     Timeouts are checked every `sweep_s` seconds, so they can fire up to that much later.
     """
 
-    connections: int = 20_000
+    connections: int = 60_000
+    """Beyond this many, each new connection replaces an idle one."""
+    abandoned_s: float = 30.0
+    """A connection that has been idle for longer is not waiting for its next default heartbeat."""
+    overflow_connections: int = 2048
+    """How many connections excess clients share: more than a server accepts in a second."""
     head_bytes: int = 32 * 1024
     """The maximum of consecutive non-body bytes: headers, trailers and chunk headers."""
     message_bytes: int = 8 * 1024 * 1024
@@ -96,6 +104,10 @@ class SharedConnectionState:
         self.limits = limits
         self._flush_ledger = flush_ledger
         self.connections: set[HttpServerConnection] = set()
+        # Candidates for eviction, least recently used first. See `admit`.
+        self.regular: OrderedDict[HttpServerConnection, None] = OrderedDict()
+        self._overflow: OrderedDict[HttpServerConnection, None] = OrderedDict()
+        self.evictions = 0
         self.all_closed = asyncio.Event()  # set when the last connection closes
         self.tasks: set[asyncio.Task[None]] = set()
         self.context = contextvars.copy_context()
@@ -116,6 +128,49 @@ class SharedConnectionState:
         if len(self.header_cache) >= _MAX_CACHED_HEADERS:
             self.header_cache.clear()
         self.header_cache[data] = head
+
+    def admit(self, connection: HttpServerConnection) -> bool:
+        """Register a new connection, evicting another at the limit. Return False if impossible.
+
+        The longest-idle connection is evicted. But if even that one is in regular use, it is the
+        next to send a heartbeat, and evicting such connections would make every heartbeat need a
+        new one. The excess clients therefore form an overflow group. Once the group is full, they
+        replace only one another.
+        """
+        group = self.regular
+        if len(self.connections) >= self.limits.connections:
+            if not (group and next(iter(group)).is_abandoned()):
+                group = self._overflow
+            if group is self._overflow and len(group) >= self.limits.overflow_connections:
+                self._evict(self._overflow, self.regular)
+            else:
+                self._evict(self.regular, self._overflow)
+            if len(self.connections) >= self.limits.connections + _SPARE_CONNECTIONS:
+                return False
+        self.connections.add(connection)
+        group[connection] = None
+        connection.eviction_group = group
+        return True
+
+    def _evict(self, *groups: OrderedDict[HttpServerConnection, None]) -> None:
+        """Close the longest-idle connection of the first group that has an idle one.
+
+        This takes constant amortized time, because a busy connection that is skipped leaves its
+        group until its request is complete.
+        """
+        for group in groups:
+            while group:
+                if group.popitem(last=False)[0].close_if_idle():
+                    self.evictions += 1
+                    return
+
+    def has_too_many_waiting(self) -> bool:
+        """Return whether waiting checkouts and streams must be refused.
+
+        Their connections are never evicted. If they could take all connections, clients that hold
+        seats could no longer send heartbeats.
+        """
+        return 4 * len(self.tasks) >= 3 * self.limits.connections
 
     def should_defer_request(self) -> bool:
         """Count a request, and return whether it must wait for a later event-loop iteration.
@@ -189,6 +244,7 @@ class HttpServerConnection:
         self._shared = shared
         self._limits = shared.limits
         self._header_cache = shared.header_cache
+        self.eviction_group = shared.regular
         self._loop = asyncio.get_running_loop()
         self._peer = ""
         self._address = ""
@@ -220,16 +276,13 @@ class HttpServerConnection:
     # Transport callbacks
 
     def connection_made(self, transport: asyncio.Transport) -> None:
-        """Accept the connection, or reject it if the server has too many."""
+        """Accept the connection, unless the server has too many and none of them is idle."""
         self.transport = transport
         peer = transport.get_extra_info("peername")
         self._peer = peer[0] if peer else ""
         self._address = client_address(self._peer, (), ())
-        if len(self._shared.connections) >= self._limits.connections:
-            detail = "this server has too many connections: try another one"
-            self._reject_and_close(Problem(503, DenialCode.OVERLOADED, detail, retry_after=1.0))
-        else:
-            self._shared.connections.add(self)
+        if not self._shared.admit(self):
+            transport.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Cancel the request in progress and unregister the connection."""
@@ -237,6 +290,8 @@ class HttpServerConnection:
         self._closed = True
         if self._disconnected is not None:
             self._disconnected.set_result(None)
+        self._release_parser()
+        self.eviction_group.pop(self, None)
         self._shared.connections.discard(self)
         if not self._shared.connections:
             self._shared.all_closed.set()
@@ -273,6 +328,7 @@ class HttpServerConnection:
     def resume_writing(self) -> None:
         """Resume processing once the client reads its responses again."""
         self._stalled_since = None
+        self._mark_used()
         if self._resumed is not None and not self._resumed.done():
             self._resumed.set_result(None)
         self._loop.call_soon(self._process_requests)
@@ -282,7 +338,7 @@ class HttpServerConnection:
 
         They are deferred if the current iteration has reached its limit on requests.
         """
-        self._active = True
+        self._mark_used()
         if self._delayed:
             self._delayed += data
         elif self._shared.should_defer_request():
@@ -290,6 +346,15 @@ class HttpServerConnection:
             self._shared.deferred.append(self._process_deferred_data)
         else:
             self._process_data(data)
+
+    def _mark_used(self) -> None:
+        """Restart the idle timeout, and make this connection the last to be evicted."""
+        self._active = True
+        try:
+            self.eviction_group.move_to_end(self)
+        except KeyError:
+            if self in self._shared.connections:
+                self.eviction_group[self] = None
 
     def _process_deferred_data(self) -> None:
         """Process the bytes that `data_received` deferred because the server was busy."""
@@ -340,6 +405,12 @@ class HttpServerConnection:
 
     def _is_receiving_request(self) -> bool:
         return self._reader is not None and self._reader.receiving
+
+    def _release_parser(self) -> None:
+        """Free the parser's memory. `_parse_chunk` creates a new parser when it needs one."""
+        if self._reader is not None:
+            self._reader.close()
+            self._reader = None
 
     def _parse_chunk(self, piece: bytes) -> None:
         """Parse received bytes, and reject a request that is malformed or exceeds a limit."""
@@ -409,13 +480,19 @@ class HttpServerConnection:
             if answer.more is None or request.method == "HEAD":
                 self._send_response(request, answer)
                 return
+            if self._shared.has_too_many_waiting():
+                self._send_response(request, _build_overloaded_response())
+                return
             answer = self._stream_response(request, answer)
         elif routed.relay is not None:
             answer = self._stream_if_needed(request, answer)
         work = self._loop.create_task(answer, context=context)
         self._disconnected = self._loop.create_future()
+        may_wait = not (
+            self._shared.has_too_many_waiting() and routed.endpoint.route.name in _WAITING_ROUTES
+        )
         task = self._loop.create_task(
-            self._await_and_send_response(request, routed, work, self._disconnected)
+            self._await_and_send_response(request, routed, work, self._disconnected, may_wait)
         )
         self._shared.tasks.add(task)
         task.add_done_callback(self._on_response_task_done)
@@ -451,7 +528,7 @@ class HttpServerConnection:
         request.answered = True
         del self._requests[0]
         self._routed = None
-        self._active = True
+        self._mark_used()
         if not request.keep_alive:
             self._close(linger=not request.is_complete)
 
@@ -461,20 +538,23 @@ class HttpServerConnection:
         routed: RoutedRequest,
         work: asyncio.Future[Response],
         disconnected: asyncio.Future[None],
+        may_wait: bool,
     ) -> None:
         """Wait for the handler to finish, then send its response or end its stream.
 
-        Cancel the handler if the client disconnects or its token is revoked.
+        Cancel the handler if the client disconnects, its token is revoked, or it may not wait.
         """
-        revoked = routed.endpoint.watch_for_token_revocation(routed.authorization)
+        refusal = routed.endpoint.watch_for_token_revocation(routed.authorization)
+        if not (may_wait or refusal.done()):
+            refusal.set_result(_build_overloaded_response())
         try:
-            await asyncio.wait((work, revoked, disconnected), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((work, refusal, disconnected), return_when=asyncio.FIRST_COMPLETED)
             if disconnected.done():
                 return
-            reply = work.result() if work.done() else revoked.result()
+            reply = work.result() if work.done() else refusal.result()
         finally:
             work.cancel()
-            revoked.cancel()
+            refusal.cancel()
         self._disconnected = None
         if request.answered:
             if request.http_1_0:
@@ -538,6 +618,8 @@ class HttpServerConnection:
         if self._active:
             self._active = False
             self._quiet_since = now
+        elif not self._busy:
+            self._release_parser()
         limits = self._limits
         if self._stalled_since is None and self.transport.is_closing():
             self._stalled_since = now  # Give the final bytes the same time as any others.
@@ -562,6 +644,22 @@ class HttpServerConnection:
                 )
         elif now - self._quiet_since > limits.idle_s:
             self._close()
+
+    def is_abandoned(self) -> bool:
+        """Return whether the connection has been unused for more than `abandoned_s`."""
+        return not self._active and self._loop.time() - self._quiet_since > self._limits.abandoned_s
+
+    def close_if_idle(self) -> bool:
+        """Close the connection unless the server owes it a response. Return whether it did.
+
+        An incomplete request does not count, or slow clients could keep all others out.
+        """
+        if self._delayed or self._disconnected is not None or self.transport.is_closing():
+            return False
+        if self.transport.get_write_buffer_size():
+            return False
+        self._close()
+        return True
 
     def shutdown(self) -> None:
         """Close the connection after responding to the request in progress."""
@@ -605,3 +703,8 @@ class HttpServerConnection:
         if self.transport.can_write_eof():
             with suppress(OSError):  # The client may have reset the connection already.
                 self.transport.write_eof()
+
+
+def _build_overloaded_response() -> Response:
+    detail = "this server has too many connections with waiting requests: try another one"
+    return build_problem_response(Problem(503, DenialCode.OVERLOADED, detail, retry_after=1.0))

@@ -96,6 +96,10 @@ class RequestParser:
             self.head_bytes += len(data)
             self.message_bytes += len(data)
 
+    def close(self) -> None:
+        """Break the reference cycle with llhttp's parser, so that both are freed immediately."""
+        del self._parser
+
     def _ignore_upgrade(self) -> None:
         """Ignore a request's `Upgrade` header, and continue with its body in a new parser.
 

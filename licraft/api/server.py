@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import socket
 import ssl
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from email.utils import formatdate
 from functools import partial
 from pathlib import Path
@@ -24,6 +26,7 @@ from licraft.api.protocol import ConnectionLimits, HttpServerConnection, SharedC
 from licraft.api.proxies import Network
 from licraft.api.router import Router
 from licraft.api.routes import ROUTES
+from licraft.api.tls import Handshakes, TlsTransport
 from licraft.api.web_ui import WebUi
 from licraft.schema.credentials import fingerprint
 from licraft.server.admin.administrators import AccessSettings
@@ -36,17 +39,23 @@ from licraft.system.certificates import (
     read_pem,
 )
 from licraft.system.daemon_thread import run_in_daemon_thread
+from licraft.system.file_limit import FILE_LIMIT_HINT, fit_connections_to_file_limit
 from licraft.system.listeners import open_listening_sockets
 from licraft.system.task_error_logging import log_task_failure
 from licraft.system.timer_coalescing import seconds_until_next_period
 from licraft.util.value_parsing import parse_pool_url
 
-_BACKLOG = 2048
+log = logging.getLogger(__name__)
+
+_BACKLOG = 65_535
+"""In a failover, thousands of clients connect at once. Linux caps this at `net.core.somaxconn`."""
 _LISTENERS_PER_SOCKET = 4
 """uvloop accepts one connection per listener in each event-loop iteration, and iterations are long
 when many connections are busy. Several listeners per socket speed up accepting.
 """
 _CLOSING_S = 1.0
+_CHECKS_PER_ITERATION = 500
+_EVICTION_WARNING_S = 3600.0
 
 
 class ApiServer:
@@ -76,7 +85,12 @@ class ApiServer:
         self._wanted_port = port
         self._tls = tls
         self._context: ssl.SSLContext | None = None
-        self._limits = limits or ConnectionLimits()
+        limits = limits or ConnectionLimits()
+        connections = fit_connections_to_file_limit(limits.connections)
+        self._is_capped_by_files = connections < limits.connections
+        self._limits = replace(limits, connections=connections)
+        self._handshakes = Handshakes(limits.handshake_s)
+        self._next_eviction_warning_s = 0.0
         self._access = AccessControl(tokens)
         self.credentials = CredentialsInUse()
         self.credentials.set_tokens(tokens)
@@ -163,7 +177,6 @@ class ApiServer:
         """
         if self._tls is not None:
             self._context = await run_in_daemon_thread(self._create_tls_context)
-            await self._restart_listeners()
 
     def _create_tls_context(self) -> ssl.SSLContext | None:
         if self._tls is None:
@@ -171,6 +184,8 @@ class ApiServer:
         certificate, key = self._tls
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
+        context.options |= ssl.OP_NO_RENEGOTIATION  # `TlsTransport.write` cannot wait for a read.
+        context.num_tickets = 1  # OpenSSL's default is two, and each one costs CPU time.
         load_certificate_and_key(context, "api.tls", certificate, key)
         text = read_pem("api.tls", "cert", certificate)
         self.certificate_expiry_s = latest_expiry_s(parse_certificate_chain(text)[:1])
@@ -178,7 +193,7 @@ class ApiServer:
         return context
 
     async def _restart_listeners(self) -> None:
-        """Start accepting connections on all sockets with the current TLS context.
+        """Start accepting connections on the current set of sockets.
 
         The sockets stay open, so connections that arrive during the switch are queued.
         """
@@ -189,15 +204,15 @@ class ApiServer:
         for listening in _LISTENERS_PER_SOCKET * [*self._listening, *self._shared_port]:
             self._servers.append(
                 await loop.create_server(
-                    lambda: cast(asyncio.Protocol, HttpServerConnection(self._shared)),
-                    sock=listening.dup(),
-                    ssl=self._context,
-                    ssl_handshake_timeout=None
-                    if self._context is None
-                    else self._limits.handshake_s,
-                    backlog=_BACKLOG,
+                    self._create_protocol, sock=listening.dup(), backlog=_BACKLOG
                 )
             )
+
+    def _create_protocol(self) -> asyncio.Protocol:
+        http = cast("asyncio.Protocol", HttpServerConnection(self._shared))
+        if self._context is None:
+            return http
+        return cast("asyncio.Protocol", TlsTransport(http, self._context, self._handshakes))
 
     async def stop(self) -> None:
         """Stop listening, let requests in progress finish, and close all connections.
@@ -241,11 +256,35 @@ class ApiServer:
         while True:
             self._shared.update_date_header(formatdate(usegmt=True).encode("ascii"))
             now = loop.time()
+            self._handshakes.abort_overdue(now)
             if now >= next_sweep:
                 next_sweep = now + self._limits.sweep_s
-                for connection in self._open_connections():
-                    connection.check_timeouts(now)
+                self._warn_of_evictions(now)
+                await self._check_timeouts()
             await asyncio.sleep(seconds_until_next_period(period_s))
+
+    async def _check_timeouts(self) -> None:
+        """Check all connections in batches, so that other work runs in between."""
+        connections = self._open_connections()
+        for start in range(0, len(connections), _CHECKS_PER_ITERATION):
+            if start:
+                await asyncio.sleep(0)
+            now = asyncio.get_running_loop().time()
+            for connection in connections[start : start + _CHECKS_PER_ITERATION]:
+                connection.check_timeouts(now)
+
+    def _warn_of_evictions(self, now: float) -> None:
+        evictions, self._shared.evictions = self._shared.evictions, 0
+        if evictions and now >= self._next_eviction_warning_s:
+            self._next_eviction_warning_s = now + _EVICTION_WARNING_S
+            log.warning(
+                "this server has reached its limit of %d connections, and closes idle ones to "
+                "admit new clients: %s",
+                self._limits.connections,
+                f"the process's limit on open files is the cause, so {FILE_LIMIT_HINT}"
+                if self._is_capped_by_files
+                else "divide the clients among more servers",
+            )
 
 
 def _list_pool_urls(server: LicenseServer) -> list[str]:

@@ -6,11 +6,9 @@ Start reading at `serve`.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import logging
 import os
-import resource
 import signal
 import socket
 import sys
@@ -40,6 +38,7 @@ from licraft.daemon.multiprocess import (
 from licraft.daemon.reload import FileReloader, check_startup_files
 from licraft.daemon.token_files import AccessTokens
 from licraft.server.lifecycle import RunningServer, start_server
+from licraft.system.file_limit import raise_file_limit
 from licraft.system.startup_retry import retry_until_available
 from licraft.system.task_error_logging import log_task_failure
 
@@ -48,7 +47,6 @@ log = logging.getLogger("licraft")
 _THREAD_SWITCH_INTERVAL_S = 0.0005
 _POLL_S = 0.1
 _NO_QUORUM_WARNING_S = 5.0
-_LOW_FILE_LIMIT = 4096
 _SERVING_STATES = ("serving", "recovering", "draining", "witness")
 """The states in which a server handles client requests. It renews seats even if it grants none."""
 
@@ -280,26 +278,6 @@ async def wait_until_stopped(
         await waiting
     finally:
         waiting.cancel()
-
-
-def raise_file_limit() -> int:
-    """Raise the soft limit on open files to the hard limit, and return the resulting limit.
-
-    Every client connection uses a file descriptor, and the usual soft limit is 1,024
-    (getrlimit(2)).
-    """
-    _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    # This fails if the kernel's own limit is below the hard limit. Keep the soft limit then.
-    with contextlib.suppress(OSError, ValueError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    if limit != resource.RLIM_INFINITY and limit < _LOW_FILE_LIMIT:
-        log.warning(
-            "this process may open only %d files, and each client connection uses one: raise its "
-            "hard limit (systemd: LimitNOFILE=65536)",
-            limit,
-        )
-    return limit
 
 
 def notify_systemd(state: str) -> None:

@@ -208,25 +208,6 @@ async def test_idle_timeout_restarts_with_each_request():
             await asyncio.sleep(0.15)
 
 
-async def test_connection_count_is_limited():
-    async with serving(FakeLicenseServer(), limits=ConnectionLimits(connections=2)) as server:
-        first, second = [await RawConnection.to(server.port) for _ in range(2)]
-        for wire in (first, second):
-            await wire.send(checkout())
-            assert (await wire.answer()).status == 201
-        third = await RawConnection.to(server.port)
-        answer = await third.answer()
-        assert answer.status == 503
-        assert json.loads(answer.body)["code"] == "overloaded"
-        assert answer.headers["retry-after"] == "1"
-        assert await third.closed() == b""
-        first.close()
-        await until(lambda: len(server._shared.connections) == 1)
-        fourth = await RawConnection.to(server.port)
-        await fourth.send(checkout())
-        assert (await fourth.answer()).status == 201
-
-
 async def test_pipelined_responses_stay_in_order_when_one_request_waits():
     service = FakeLicenseServer()
     async with serving(service) as server:

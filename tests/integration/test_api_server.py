@@ -86,9 +86,8 @@ async def test_tls_pipelining_beyond_the_read_ahead_limit(certificate):
 
 
 async def test_tls_handshake_times_out(certificate):
-    async with serving(
-        FakeLicenseServer(), tls=certificate, limits=ConnectionLimits(handshake_s=0.2)
-    ) as server:
+    limits = ConnectionLimits(handshake_s=0.2, sweep_s=0.05)
+    async with serving(FakeLicenseServer(), tls=certificate, limits=limits) as server:
         wire = await RawConnection.to(server.port)
         assert await wire.closed() == b""
 

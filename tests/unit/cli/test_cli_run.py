@@ -29,10 +29,10 @@ import logging, resource, sys
 logging.basicConfig(format="%(levelname)s %(message)s", stream=sys.stdout)
 soft, hard = map(int, sys.argv[1:])
 resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-from licraft.cli.run import raise_file_limit
-got = raise_file_limit()
-assert resource.getrlimit(resource.RLIMIT_NOFILE) == (got, hard)
-print(got)
+from licraft.system.file_limit import fit_connections_to_file_limit, raise_file_limit
+raise_file_limit()
+assert resource.getrlimit(resource.RLIMIT_NOFILE) == (hard, hard)
+print(fit_connections_to_file_limit(3000))
 """
 
 
@@ -90,12 +90,12 @@ def test_systemd_notification_does_nothing_without_systemd(monkeypatch):
 
 def test_a_server_may_open_as_many_files_as_its_hard_limit_allows():
     out = limited(soft=256, hard=4096)
-    assert out == ["4096"]
+    assert out == ["3000"]
 
 
 def test_low_open_file_limit_logs_a_warning_with_the_fix():
     warning, got = limited(soft=256, hard=2000)
-    assert got == "2000"
+    assert got == "1488"
     assert warning.startswith("WARNING this process may open only 2000 files")
     assert "LimitNOFILE" in warning
 

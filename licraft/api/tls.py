@@ -1,0 +1,270 @@
+"""The server side of TLS, as a layer between a TCP transport and an HTTP connection.
+
+The event loop's own TLS transport gives each connection a large read buffer, timers and many helper
+objects, hides a connection until its handshake is complete, and runs any number of handshakes in
+one iteration. This one holds nothing but OpenSSL's state. It passes each byte on as soon as it is
+encrypted or decrypted, so buffering and flow control remain with the TCP transport.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import socket
+import ssl
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, cast
+
+log = logging.getLogger(__name__)
+
+_RECORD_BYTES: Final = 16 * 1024
+"""The most plaintext in one TLS record (RFC 8446, section 5.1).
+
+A `MemoryBIO` never shrinks, so larger messages pass through it in pieces of this size.
+"""
+_MAX_STEPS_PER_ITERATION: Final = 16
+_TCP_ESTABLISHED: Final = b"\x01"
+"""The first byte of Linux's `struct tcp_info` while neither side has closed the connection."""
+
+
+class Handshakes:
+    """The unfinished TLS handshakes of one server, with their timeout and their share of the CPU.
+
+    Each event-loop iteration runs a limited number of handshake steps. This lets the server renew
+    its lease and send Raft heartbeats even while thousands of clients connect at once.
+    """
+
+    def __init__(self, timeout_s: float) -> None:
+        self._timeout_s = timeout_s
+        self._deadlines: dict[TlsTransport, float] = {}
+        self._deferred: deque[Callable[[], None]] = deque()
+        self._steps_this_iteration = 0
+
+    def add(self, transport: TlsTransport) -> None:
+        """Start the timeout of a new connection's handshake."""
+        self._deadlines[transport] = asyncio.get_running_loop().time() + self._timeout_s
+
+    def discard(self, transport: TlsTransport) -> None:
+        """Stop the timeout of a handshake that has succeeded or failed."""
+        self._deadlines.pop(transport, None)
+
+    def abort_overdue(self, now: float) -> None:
+        """Close the connections whose handshake has timed out."""
+        for transport in [t for t, deadline in self._deadlines.items() if deadline < now]:
+            transport.abort()
+
+    def should_defer_step(self) -> bool:
+        """Count a handshake step, and return whether it must wait for a later iteration."""
+        if not self._steps_this_iteration:
+            asyncio.get_running_loop().call_soon(self._run_deferred_steps)
+        self._steps_this_iteration += 1
+        return self._steps_this_iteration > _MAX_STEPS_PER_ITERATION
+
+    def defer(self, step: Callable[[], None]) -> None:
+        """Queue a step for which `should_defer_step` has returned true."""
+        self._deferred.append(step)
+
+    def _run_deferred_steps(self) -> None:
+        self._steps_this_iteration = len(self._deferred)
+        if self._deferred:
+            asyncio.get_running_loop().call_soon(self._run_deferred_steps)
+        for _ in range(min(self._steps_this_iteration, _MAX_STEPS_PER_ITERATION)):
+            self._deferred.popleft()()
+
+
+class TlsTransport:
+    """One TLS connection: the protocol of a TCP transport, and the transport of `protocol`.
+
+    `protocol` is connected before the handshake, so that the server's connection limit and shutdown
+    cover unfinished handshakes too. It must not write before it has received data.
+    """
+
+    __slots__ = (
+        "_handshakes",
+        "_has_started",
+        "_incoming",
+        "_is_open",
+        "_outgoing",
+        "_protocol",
+        "_tcp",
+        "_tls",
+    )
+
+    _tcp: asyncio.Transport
+
+    def __init__(
+        self, protocol: asyncio.Protocol, context: ssl.SSLContext, handshakes: Handshakes
+    ) -> None:
+        self._protocol = protocol
+        self._handshakes = handshakes
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
+        self._has_started = False
+        self._is_open = False  # True from the end of the handshake until the connection closes.
+
+    # Callbacks of the TCP transport
+
+    def connection_made(self, transport: asyncio.Transport) -> None:
+        """Wait for the client's handshake."""
+        self._tcp = transport
+        self._handshakes.add(self)
+        self._protocol.connection_made(cast("asyncio.Transport", self))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Inform the protocol, and break the reference cycle with it to free the memory now."""
+        self._is_open = False
+        self._handshakes.discard(self)
+        protocol = self._protocol
+        del self._protocol
+        protocol.connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        """Continue the handshake, or pass the decrypted data to the protocol."""
+        if self._is_open:
+            self._decrypt(data)
+        elif self._handshakes.should_defer_step():
+            self._tcp.pause_reading()
+            self._handshakes.defer(partial(self._run_deferred_step, data))
+        else:
+            self._continue_handshake(data)
+
+    def eof_received(self) -> bool:
+        """Close the connection, because it cannot stay half open."""
+        self._protocol.eof_received()
+        self.close()
+        return False
+
+    def pause_writing(self) -> None:
+        """Tell the protocol that the client is not reading."""
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        """Tell the protocol that the client is reading again."""
+        self._protocol.resume_writing()
+
+    # Receiving
+
+    def _run_deferred_step(self, data: bytes) -> None:
+        if not self._tcp.is_closing():
+            self._tcp.resume_reading()
+            self._continue_handshake(data)
+
+    def _continue_handshake(self, data: bytes) -> None:
+        if not self._has_started and self._has_client_left():
+            # It has given up on this busy server, so the key exchange would be wasted.
+            self._tcp.abort()
+            return
+        self._has_started = True
+        self._incoming.write(data)
+        try:
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            self._send_records()
+            return
+        except ssl.SSLError as error:
+            self._fail(error)
+            return
+        self._is_open = True
+        self._handshakes.discard(self)
+        self._send_records()
+        if self._incoming.pending:
+            self._decrypt(self._incoming.read())
+
+    def _has_client_left(self) -> bool:
+        wire: socket.socket = self._tcp.get_extra_info("socket")
+        return wire.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _TCP_ESTABLISHED
+
+    def _decrypt(self, data: bytes) -> None:
+        """Pass all complete records to the protocol. OpenSSL keeps an incomplete one."""
+        incoming = self._incoming
+        plaintext = b""
+        has_ended = False
+        try:
+            while not has_ended and (data or incoming.pending):
+                if not incoming.pending:
+                    incoming.write(data[:_RECORD_BYTES])
+                    data = data[_RECORD_BYTES:]
+                try:
+                    record = self._tls.read(_RECORD_BYTES)
+                except ssl.SSLWantReadError:
+                    self._send_records()  # OpenSSL may have answered a message of its own.
+                else:
+                    plaintext += record
+                    has_ended = not record  # The client has sent close_notify.
+        except ssl.SSLError as error:
+            self._fail(error)
+            return
+        if plaintext:
+            self._protocol.data_received(plaintext)
+        if has_ended:
+            self.eof_received()
+
+    def _fail(self, error: ssl.SSLError) -> None:
+        """Send OpenSSL's alert, which tells the client what went wrong, and close."""
+        log.debug("TLS error from %s: %s", self._tcp.get_extra_info("peername"), error)
+        self._is_open = False
+        self._send_records()
+        self._tcp.close()
+
+    def _send_records(self) -> None:
+        if self._outgoing.pending and not self._tcp.is_closing():
+            self._tcp.write(self._outgoing.read())
+
+    # The transport of the protocol
+
+    def write(self, data: bytes) -> None:
+        """Encrypt and send `data`, or discard it if the connection is closing."""
+        sent = 0
+        while self._is_open and sent < len(data):
+            try:
+                # OpenSSL takes less than it is given if the client has asked for small records.
+                sent += self._tls.write(data[sent : sent + _RECORD_BYTES])
+            except ssl.SSLError as error:
+                self._fail(error)
+            else:
+                self._tcp.write(self._outgoing.read())
+
+    def close(self) -> None:
+        """Send close_notify after the buffered data, and close.
+
+        There is no need to wait for the client's close_notify (RFC 8446, section 6.1).
+        """
+        if self._is_open:
+            self._is_open = False
+            with suppress(ssl.SSLError):  # `unwrap` wants to read the client's close_notify.
+                self._tls.unwrap()
+            self._send_records()
+        self._tcp.close()
+
+    def abort(self) -> None:
+        """Close at once and without close_notify, so that the client sees the truncation."""
+        self._is_open = False
+        self._tcp.abort()
+
+    def is_closing(self) -> bool:
+        """Return whether the connection is closing or closed."""
+        return self._tcp.is_closing()
+
+    def can_write_eof(self) -> bool:
+        """Return False: TLS 1.2 has no half-closed connections."""
+        return False
+
+    def pause_reading(self) -> None:
+        """Stop receiving data."""
+        self._tcp.pause_reading()
+
+    def resume_reading(self) -> None:
+        """Receive data again."""
+        self._tcp.resume_reading()
+
+    def get_write_buffer_size(self) -> int:
+        """Return the number of encrypted bytes that the kernel has not accepted yet."""
+        return self._tcp.get_write_buffer_size()
+
+    def get_extra_info(self, name: str) -> Any:
+        """Return the TCP transport's `socket`, `sockname` or `peername`."""
+        return self._tcp.get_extra_info(name)
