@@ -81,7 +81,7 @@ docs: .venv/docs.stamp
 	@$(BIN)/sphinx-build -E -W --keep-going -q docs build/docs
 	@echo "build/docs/index.html"
 
-# licraft beside other systems, in eight minutes: a page and its figures as JSON in build/bench.
+# licraft beside Redis and etcd, in about eight minutes: a page and its figures as JSON in build/bench.
 # Every other benchmark answers a question, too: make bench QUESTIONS="http_stack idle", or
 # QUESTIONS=all. Measured is licraft as its packages have it, compiled.
 QUESTIONS ?= comparison

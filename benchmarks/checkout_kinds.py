@@ -34,14 +34,14 @@ _USERS = 2000
 _unlimited = partial(Workload, users=_USERS)
 _limited = partial(Workload, LIMITED_FEATURE, _USERS)
 _HEADS = [
-    "checkout",
-    "cycles/s",
-    "ratio",
+    "Checkout",
+    "Cycles/s",
+    "Ratio",
     "CPU µs",
     "CPU ratio",
-    "clients busy",
-    "denied",
-    "errors",
+    "Clients busy",
+    "Denied",
+    "Errors",
 ]
 
 
@@ -108,8 +108,7 @@ def measure(
 def _run_warm(served: Endpoint, workload: Workload, seconds: float) -> LoadResult:
     """Measure a workload after a warm-up, whose denials and errors also count."""
     warm = run_load("licraft", served, _CLIENTS, seconds / 2, workload=workload)
-    load = run_load("licraft", served, _CLIENTS, seconds, workload=workload)
-    return replace(load, refused=load.refused + warm.refused, errors=load.errors + warm.errors)
+    return run_load("licraft", served, _CLIENTS, seconds, workload=workload).add_failures(warm)
 
 
 def format_rows(results: Results) -> list[list[str]]:

@@ -1,11 +1,13 @@
-"""Render the JSON results of the comparison benchmark as a self-contained HTML report."""
+"""Render the JSON results of the comparison benchmark as text and as a self-contained HTML page."""
 
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from html import escape
 from typing import Any
+
+from benchmarks.reporting import format_table
 
 Document = dict[str, Any]
 _WIDTH, _LEFT, _RIGHT, _ROW = 860, 210, 110, 26
@@ -19,7 +21,8 @@ _STYLE = """
   --own: #6d9ff2 } }
 body { font: 16px/1.5 system-ui, sans-serif; color: var(--ink); margin: 2rem auto; max-width: 60rem;
   padding: 0 1rem }
-h1 { font-size: 1.5rem } h2 { font-size: 1.1rem; margin: 2rem 0 .3rem }
+h1 { font-size: 1.6rem } h2 { font-size: 1.3rem; margin: 3rem 0 .3rem }
+h3 { font-size: 1rem; margin: 1.6rem 0 .3rem }
 p { margin: .3rem 0 .8rem; max-width: 46rem } .quiet, caption { color: var(--quiet) }
 svg { width: 100%; height: auto; font-size: 13px } text { fill: var(--ink) }
 text.quiet { fill: var(--quiet) } rect { fill: var(--bar) } .own { fill: var(--own) }
@@ -33,9 +36,8 @@ td.number, th.number { text-align: right; font-variant-numeric: tabular-nums; wh
 
 def render_report(document: Document) -> str:
     """Return the complete HTML report."""
-    connections = sorted({run["connections"] for run in document["runs"]})
-    title = "licraft compared with etcd, Redis, PostgreSQL and ZooKeeper"
-    runs = max(run["run"] for run in document["runs"])
+    title = "licraft compared with other systems"
+    runs = max(run["run"] for run in document["tables"][0]["runs"])
     parts = [
         f"<h1>{title}</h1>",
         "<p>In one cycle, a client checks out a seat if one is free and checks it in "
@@ -46,22 +48,8 @@ def render_report(document: Document) -> str:
         "Thin lines span the lowest to the highest run.</p>",
         *_missing_systems_note(document),
     ]
-    for number in connections:
-        clients = "one client" if number == 1 else f"{number} clients"
-        parts.append(f"<h2>Cycles per second, {clients}</h2>")
-        parts.append(_render_bar_chart(document, number, "per_s", lambda value: f"{value:,.0f}"))
-    parts += [
-        f"<h2>CPU time of all servers per cycle, {connections[-1]} clients</h2>",
-        "<p>Lower is better. This is less sensitive to other load than the rates above.</p>",
-        _render_bar_chart(document, connections[-1], "server_us", lambda value: f"{value:,.0f} µs"),
-        "<h2>Fairness of the comparison</h2>",
-        _render_table([_FAIRNESS_HEADINGS, *_fairness_rows(document)], 0),
-        "<h2>All results</h2>",
-        "<p>Latencies are for checkouts. <i>Server µs</i> is the CPU time of all servers per "
-        "cycle. <i>Clients busy</i> is the peak utilization of the clients' core; near 100%, the "
-        "clients would be the bottleneck.</p>",
-        _render_table(result_rows(document), 2),
-    ]
+    for table in document["tables"]:
+        parts += _render_section(table, document["versions"])
     body = "\n".join(parts)
     return (
         '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
@@ -70,17 +58,38 @@ def render_report(document: Document) -> str:
     )
 
 
-def result_rows(document: Document) -> list[list[str]]:
-    """Return the rows of the results table, starting with the header row."""
+def format_summary(table: Document) -> str:
+    """Return one table of results as text, in the form in which the documentation has it."""
+    connections = _connection_counts(table)
+    heads = ["Setup", "Servers", *(f"{_clients(n)}, cycles/s" for n in connections), "CPU µs"]
+    rows = []
+    for setup in table["setups"]:
+        found = [_metric_getter(table, setup["name"], number) for number in connections]
+        rates = [each("per_s") for each in found]
+        rows.append(
+            [setup["name"], str(setup["servers"])]
+            + [f"{statistics.median(r):,.0f} ({min(r):,.0f} to {max(r):,.0f})" for r in rates]
+            + [f"{statistics.median(found[-1]('server_us')):,.0f}"]
+        )
+    denied, errors = (sum(run[name] for run in table["runs"]) for name in ("refused", "errors"))
+    busy = max(run["client_busy"] for run in table["runs"])
+    return (
+        f"{table['title']}. {table['about']}\n\n{format_table(heads, rows)}\n\n"
+        f"Denied: {denied:,}. Errors: {errors:,}. The clients used at most {busy:.0%} of a core."
+    )
+
+
+def result_rows(table: Document) -> list[list[str]]:
+    """Return all results of one table as rows, starting with the header row."""
     heads = ["setup", "servers", "clients", "cycles/s", "lowest", "highest", "p50 ms", "p99 ms"]
-    lines = [[*heads, "server µs", "clients busy", "refused", "errors"]]
-    for way in document["ways"]:
-        for number in sorted({run["connections"] for run in document["runs"]}):
-            found = _metric_getter(document, way["name"], number)
+    lines = [[*heads, "server µs", "clients busy", "denied", "errors"]]
+    for setup in table["setups"]:
+        for number in _connection_counts(table):
+            found = _metric_getter(table, setup["name"], number)
             rates = found("per_s")
             numbers = [statistics.median(rates), min(rates), max(rates)]
             lines.append(
-                [way["name"], str(way["servers"]), str(number)]
+                [setup["name"], str(setup["servers"]), str(number)]
                 + [f"{value:,.0f}" for value in numbers]
                 + [f"{statistics.median(found(name)):.2f}" for name in ("p50_ms", "p99_ms")]
                 + [f"{statistics.median(found('server_us')):,.0f}"]
@@ -90,22 +99,43 @@ def result_rows(document: Document) -> list[list[str]]:
     return lines
 
 
-def _metric_getter(document: Document, way: str, connections: int) -> Callable[[str], list[float]]:
-    runs = [r for r in document["runs"] if (r["name"], r["connections"]) == (way, connections)]
+def _render_section(table: Document, versions: Mapping[str, str]) -> Iterator[str]:
+    connections = _connection_counts(table)
+    yield f"<h2>{escape(table['title'])}</h2><p>{escape(table['about'])}</p>"
+    for number in connections:
+        yield f"<h3>Cycles per second, {_clients(number)}</h3>"
+        yield _render_bar_chart(table, number, "per_s", lambda value: f"{value:,.0f}")
+    yield f"<h3>CPU time of all servers per cycle, {_clients(connections[-1])}</h3>"
+    yield "<p>Lower is better. This is less sensitive to other load than the rates above.</p>"
+    yield _render_bar_chart(table, connections[-1], "server_us", lambda value: f"{value:,.0f} µs")
+    yield "<h3>Fairness of the comparison</h3>"
+    yield _render_table([_FAIRNESS_HEADINGS, *_fairness_rows(table, versions)], 0)
+    yield (
+        "<h3>All results</h3>"
+        "<p>Latencies are for checkouts. <i>Server µs</i> is the CPU time of all servers per "
+        "cycle. <i>Clients busy</i> is the peak utilization of the clients' core; near 100%, the "
+        "clients would be the bottleneck.</p>"
+    )
+    yield _render_table(result_rows(table), 2)
+
+
+def _connection_counts(table: Document) -> list[int]:
+    return sorted({run["connections"] for run in table["runs"]})
+
+
+def _clients(count: int) -> str:
+    return "1 client" if count == 1 else f"{count} clients"
+
+
+def _metric_getter(table: Document, setup: str, connections: int) -> Callable[[str], list[float]]:
+    runs = [r for r in table["runs"] if (r["name"], r["connections"]) == (setup, connections)]
     return lambda name: [run[name] for run in runs]
 
 
-def _fairness_rows(document: Document) -> Iterator[list[str]]:
-    for way in document["ways"]:
-        version = document["versions"][way["system"]]
-        yield [
-            way["name"],
-            version,
-            str(way["servers"]),
-            way["seat"],
-            way["favored"],
-            way["hindered"],
-        ]
+def _fairness_rows(table: Document, versions: Mapping[str, str]) -> Iterator[list[str]]:
+    for setup in table["setups"]:
+        texts = (setup[name] for name in ("seat", "favored", "hindered"))
+        yield [setup["name"], versions[setup["system"]], str(setup["servers"]), *texts]
 
 
 def _missing_systems_note(document: Document) -> Iterator[str]:
@@ -114,13 +144,13 @@ def _missing_systems_note(document: Document) -> Iterator[str]:
 
 
 def _render_bar_chart(
-    document: Document, connections: int, name: str, words: Callable[[float], str]
+    table: Document, connections: int, name: str, words: Callable[[float], str]
 ) -> str:
     """Render an SVG chart with a bar for each setup's median and a line for the range of its
     runs.
     """
     found = {
-        w["name"]: _metric_getter(document, w["name"], connections)(name) for w in document["ways"]
+        w["name"]: _metric_getter(table, w["name"], connections)(name) for w in table["setups"]
     }
     most = max(max(values) for values in found.values()) or 1.0
     scale = (_WIDTH - _LEFT - _RIGHT) / most

@@ -5,6 +5,7 @@ The clients are the Go program in `benchmarks/cycles`, a single process pinned t
 
 from __future__ import annotations
 
+import fcntl
 import json
 import os
 import shutil
@@ -12,7 +13,7 @@ import statistics
 import subprocess
 import sys
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Literal
@@ -29,7 +30,8 @@ class Workload:
     With 0 `users`, one user sends minimal requests. Otherwise the requests have the same fields as
     those of the Python client, and `pattern` chooses each cycle's user: any of them (`random`), one
     of those who always use this server (`sticky`), or one who was never seen before (`new`). No
-    user is in two cycles at once. With `proofs`, a response without a proof is an error.
+    user is in two cycles at once. With `proofs`, a response without a proof is an error. The
+    clients of Redis and etcd enforce `user_limit`; licraft has the limit in its policy.
     """
 
     feature: str = FEATURE
@@ -37,6 +39,7 @@ class Workload:
     pattern: Literal["random", "sticky", "new"] = "random"
     servers: Literal["leader", "follower", "all"] = "leader"
     proofs: bool = False
+    user_limit: int = 0
 
     def build_flags(self, served: Endpoint) -> list[str]:
         """Return the load generator's flags for running this workload against `served`."""
@@ -46,7 +49,14 @@ class Workload:
             "all": (served.address, *served.followers),
         }
         flags = ["-address", ",".join(addresses[self.servers]), "-feature", self.feature]
-        flags += ["-users", str(self.users), "-pattern", self.pattern]
+        flags += [
+            "-users",
+            str(self.users),
+            "-pattern",
+            self.pattern,
+            "-limit",
+            str(self.user_limit),
+        ]
         flags += ["-ca", str(served.ca)] if served.ca else []
         return flags + (["-vendor", served.vendor] if self.proofs else [])
 
@@ -75,6 +85,12 @@ class LoadResult:
     def per_s(self) -> float:
         """Completed operations per second."""
         return self.done / self.seconds
+
+    def add_failures(self, other: LoadResult) -> LoadResult:
+        """Return this result with the denials and errors of another run, such as its warm-up."""
+        return replace(
+            self, refused=self.refused + other.refused, errors=self.errors + other.errors
+        )
 
 
 def run_load(
@@ -167,5 +183,8 @@ def build_go_program(name: str) -> Path:
     if shutil.which("go") is None:
         sys.exit("Go is needed for the clients (Debian: apt-get install golang-go)")
     program, source = Path("build", name).resolve(), Path(__file__).resolve().parent / name
-    subprocess.run(["go", "build", "-o", str(program), "."], cwd=source, check=True)
+    with (source / "go.mod").open() as lock:
+        # Parallel tests must not rewrite the program while one of them starts it.
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        subprocess.run(["go", "build", "-o", str(program), "."], cwd=source, check=True)
     return program

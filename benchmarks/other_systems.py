@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import os
 import re
+import secrets
 import shutil
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -19,7 +21,14 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
-from benchmarks.systems import READY_WITHIN_S, SEATS, Endpoint, ServerProcess, pin_to_core
+from benchmarks.systems import (
+    READY_WITHIN_S,
+    SEATS,
+    Endpoint,
+    ServerProcess,
+    pin_to_core,
+    write_tls_files,
+)
 
 INSTALL_HINTS = {
     "etcd": "Debian: apt-get install etcd-server",
@@ -39,17 +48,27 @@ INSERT INTO seats SELECT 'cad', n FROM generate_series(1, {SEATS}) n;
 
 
 @contextmanager
-def run_redis(appendfsync: str) -> Iterator[Endpoint]:
-    """Run one Redis server with an append-only file, synced `always` or `everysec`."""
+def run_redis(appendfsync: str, *, secure: bool = False) -> Iterator[Endpoint]:
+    """Run one Redis server with an append-only file, synced `always` or `everysec`.
+
+    With `secure`, it accepts only TLS connections and requires a password.
+    """
     (port,) = _free_ports(1)
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-    command += ["--appendonly", "yes", "--appendfsync", appendfsync]
-    with (
-        _temporary_directory() as folder,
-        _run_processes(folder, [[*command, "--dir", str(folder)]]) as pids,
-    ):
-        _wait_until("Redis", partial(_replies_with, port, b"PING\r\n", b"+PONG"))
-        yield Endpoint(f"127.0.0.1:{port}", pids)
+    with _temporary_directory() as folder:
+        command = ["redis-server", "--bind", "127.0.0.1", "--save", "", "--dir", str(folder)]
+        command += ["--appendonly", "yes", "--appendfsync", appendfsync]
+        password, ca, reply = "", None, b"+PONG"
+        if secure:
+            files = write_tls_files(folder)
+            password, ca, reply = secrets.token_hex(32), files.ca, b"-NOAUTH"
+            command += ["--port", "0", "--tls-port", str(port), "--tls-auth-clients", "no"]
+            command += ["--tls-cert-file", str(files.cert), "--tls-key-file", str(files.key)]
+            command += ["--requirepass", password]
+        else:
+            command += ["--port", str(port)]
+        with _run_processes(folder, [command]) as pids:
+            _wait_until("Redis", partial(_replies_with, port, b"PING\r\n", reply, ca))
+            yield Endpoint(f"127.0.0.1:{port}", pids, password, ca)
 
 
 @contextmanager
@@ -180,9 +199,15 @@ def _run_processes(folder: Path, commands: Sequence[Sequence[str]]) -> Iterator[
             raise
 
 
-def _replies_with(port: int, question: bytes, answer: bytes) -> bool:
+def _replies_with(port: int, question: bytes, answer: bytes, ca: Path | None = None) -> bool:
     try:
-        with socket.create_connection(("127.0.0.1", port), timeout=2) as connection:
+        with ExitStack() as stack:
+            connection = stack.enter_context(socket.create_connection(("127.0.0.1", port), 2))
+            if ca is not None:
+                context = ssl.create_default_context(cafile=ca)
+                connection = stack.enter_context(
+                    context.wrap_socket(connection, server_hostname="127.0.0.1")
+                )
             connection.sendall(question)
             return answer in connection.recv(4096)
     except OSError:

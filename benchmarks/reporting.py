@@ -62,10 +62,14 @@ def format_machine_line() -> str:
 
 
 def format_table(heads: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Format a text table, with the first column left-aligned and the others right-aligned."""
+    """Format a table as reStructuredText, so that it can be pasted into the documentation.
+
+    The first column is left-aligned, and the others are right-aligned.
+    """
     widths = [max(len(row[i]) for row in [heads, *rows]) for i in range(len(heads))]
+    border = ["=" * width for width in widths]
     lines = []
-    for row in [heads, ["-" * width for width in widths], *rows]:
+    for row in [border, heads, border, *rows, border]:
         cells = [row[0].ljust(widths[0])]
         cells += [cell.rjust(width) for cell, width in zip(row[1:], widths[1:], strict=True)]
         lines.append("  ".join(cells).rstrip())

@@ -28,6 +28,7 @@ import httpx
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import VendorPrivateKey, write_keys
 from licraft.licensing.license_file import write_license_file
+from licraft.provisioning.certificate_authority import create_ca, issue_certificate
 from licraft.provisioning.pool_files import (
     PEER_PORT_OFFSET,
     PlannedPool,
@@ -77,6 +78,15 @@ class PoolSetup:
 
 PLAIN = PoolSetup()
 PRODUCTION = PoolSetup(https=True, proofs=True, user_limit=USER_LIMIT)
+
+
+@dataclass(frozen=True, slots=True)
+class TlsFiles:
+    """The files of a CA certificate, and of a certificate and key for 127.0.0.1."""
+
+    ca: Path
+    cert: Path
+    key: Path
 
 
 class ServerProcess:
@@ -238,23 +248,35 @@ def find_leader_endpoint(pool: Cluster) -> Endpoint:
 
 
 @contextmanager
-def run_pinned_etcd(nodes: int) -> Iterator[Endpoint]:
-    """Run an etcd cluster with default settings on one core, and yield the leader's endpoint."""
-    with run_etcd_cluster(nodes, core=0) as cluster:
-        with httpx.Client(timeout=2.0) as client:
+def run_pinned_etcd(nodes: int, *, secure: bool = False) -> Iterator[Endpoint]:
+    """Run an etcd cluster with default settings on one core, and yield the leader's endpoint.
+
+    With `secure`, it uses TLS and requires an access token.
+    """
+    with run_etcd_cluster(nodes, core=0, tls=secure) as cluster:
+        with cluster.open_http_client() as client:
             leader = _etcd_leader_url(client, list(cluster.urls.values()))
-        yield _leader_endpoint(cluster, leader)
+            token = _enable_etcd_authentication(client, leader) if secure else ""
+        yield replace(_leader_endpoint(cluster, leader), token=token)
 
 
 @contextmanager
-def run_etcd_cluster(count: int, core: int | None = None) -> Iterator[Cluster]:
-    """Run an etcd cluster with default settings, so every commit is synced to disk."""
+def run_etcd_cluster(
+    count: int, core: int | None = None, *, tls: bool = False
+) -> Iterator[Cluster]:
+    """Run an etcd cluster with default settings, so every commit is synced to disk.
+
+    With `tls`, clients connect over TLS, and peers over mutual TLS.
+    """
     with tempfile.TemporaryDirectory(prefix="etcd-bench-") as place:
         base = _find_free_port_range(count)
         names = [f"node{number}" for number in range(count)]
-        urls = {name: f"http://127.0.0.1:{base + n}" for n, name in enumerate(names)}
+        files = write_tls_files(Path(place)) if tls else None
+        scheme = "https" if tls else "http"
+        urls = {name: f"{scheme}://127.0.0.1:{base + n}" for n, name in enumerate(names)}
         peers = {
-            name: f"http://127.0.0.1:{base + PEER_PORT_OFFSET + n}" for n, name in enumerate(names)
+            name: f"{scheme}://127.0.0.1:{base + PEER_PORT_OFFSET + n}"
+            for n, name in enumerate(names)
         }
         token = secrets.token_hex(8)
         cluster = ",".join(f"{name}={peer}" for name, peer in peers.items())
@@ -266,13 +288,26 @@ def run_etcd_cluster(count: int, core: int | None = None) -> Iterator[Cluster]:
             command += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
             command += ["--initial-cluster", cluster, "--initial-cluster-state", "new"]
             command += ["--initial-cluster-token", token, "--logger", "zap"]
+            command += _etcd_tls_flags(files) if files else []
             log = Path(place) / f"{name}.log"
             nodes[name] = ServerProcess(_pin_if_requested(core, command), log, os.environ)
-        etcd = Cluster(nodes, urls, Path(place))
-        with etcd.running(), httpx.Client(timeout=2.0) as client:
+        etcd = Cluster(nodes, urls, Path(place), ca=files.ca if files else None)
+        with etcd.running(), etcd.open_http_client() as client:
             for url in urls.values():
                 _poll_until(f"{url}/health", partial(_is_healthy, client, url))
             yield etcd
+
+
+def write_tls_files(folder: Path) -> TlsFiles:
+    """Write certificates for another system, of the same kind as those of `licraft init`."""
+    now = datetime.now(UTC)
+    authority = create_ca(POOL, now)
+    issued = issue_certificate(authority, "server", "127.0.0.1", now)
+    files = TlsFiles(folder / "ca.crt", folder / "server.crt", folder / "server.key")
+    files.ca.write_text(authority.cert)
+    files.cert.write_text(issued.cert)
+    files.key.write_text(issued.key)
+    return files
 
 
 def pin_to_core(core: int, command: Sequence[str]) -> list[str]:
@@ -347,6 +382,26 @@ def _install_user_limit(pool: Cluster, limit: int) -> None:
         client.put(f"{first}/v1/policy", json={"text": text}, timeout=30).raise_for_status()
         for url in pool.urls.values():
             _poll_until(f"the policy at {url}", partial(_has_policy, client, url))
+
+
+def _etcd_tls_flags(files: TlsFiles) -> list[str]:
+    flags = ["--cert-file", str(files.cert), "--key-file", str(files.key)]
+    flags += ["--peer-cert-file", str(files.cert), "--peer-key-file", str(files.key)]
+    return [*flags, "--peer-trusted-ca-file", str(files.ca), "--peer-client-cert-auth"]
+
+
+def _enable_etcd_authentication(client: httpx.Client, url: str) -> str:
+    """Create etcd's root user, require authentication, and return that user's access token."""
+
+    def post(path: str, **body: str) -> httpx.Response:
+        return client.post(f"{url}/v3/auth/{path}", json=body, timeout=30).raise_for_status()
+
+    password = secrets.token_hex(16)
+    post("user/add", name="root", password=password)
+    post("role/add", name="root")
+    post("user/grant", user="root", role="root")
+    post("enable")
+    return str(post("authenticate", name="root", password=password).json()["token"])
 
 
 def _leader_endpoint(cluster: Cluster, leader: str) -> Endpoint:

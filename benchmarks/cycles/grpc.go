@@ -21,19 +21,19 @@ const (
 type grpc struct {
 	connection net.Conn
 	answers    *bufio.Reader
-	address    string
+	place      Place
 	stream     uint32
 	received   uint32
 }
 
-func dialGRPC(address string) (*grpc, error) {
-	connection, err := net.Dial("tcp", address)
+func dialGRPC(place Place) (*grpc, error) {
+	connection, err := place.connect("h2")
 	if err != nil {
 		return nil, err
 	}
 	hello := append([]byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), frame(frameSettings, 0, 0, nil)...)
 	_, err = connection.Write(hello)
-	return &grpc{connection, bufio.NewReader(connection), address, 1, 0}, err
+	return &grpc{connection, bufio.NewReader(connection), place, 1, 0}, err
 }
 
 // call sends a protobuf-encoded request and returns the encoded response.
@@ -69,8 +69,14 @@ func (g *grpc) call(path string, message []byte) ([]byte, error) {
 // head encodes the request headers without using the HPACK dynamic table.
 func (g *grpc) head(path string) []byte {
 	head := []byte{0x83, 0x86} // :method POST, :scheme http
+	if g.place.TLS != nil {
+		head[1] = 0x87 // :scheme https
+	}
 	head = append(append(head, 0x04, byte(len(path))), path...)
-	head = append(append(head, 0x01, byte(len(g.address))), g.address...)
+	head = append(append(head, 0x01, byte(len(g.place.Address))), g.place.Address...)
+	if token := g.place.Token; token != "" {
+		head = append(append(append(head, "\x00\x05token"...), byte(len(token))), token...)
+	}
 	head = append(head, "\x0f\x10\x10application/grpc"...) // content-type
 	return append(head, "\x00\x02te\x08trailers"...)
 }

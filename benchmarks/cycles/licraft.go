@@ -44,7 +44,7 @@ func (l *licraft) Take(user *User) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if status == 409 {
+	if status == 409 || status == 403 && l.between(`"code":"`, `"`) == "limit_reached" {
 		return false, denial(l.body)
 	}
 	if l.token = l.between(`"token":"`, `"`); status != 201 || l.token == "" {

@@ -45,6 +45,7 @@ type Place struct {
 	TLS     *tls.Config
 	Feature string
 	Vendor  string
+	Limit   int
 	Number  int
 	Random  *rand.Rand
 }
@@ -104,6 +105,7 @@ func main() {
 	ca := flag.String("ca", "", "use TLS, and verify the servers with the CA certificate in this file")
 	feature := flag.String("feature", "cad", "the licraft feature to check out")
 	vendor := flag.String("vendor", "", "require license proofs for the vendor key with this fingerprint")
+	limit := flag.Int("limit", 0, "seats per user in Redis and etcd; licraft has its limit in the policy")
 	userCount := flag.Int("users", 0, "distinct users; with 0, one user sends minimal requests")
 	pattern := flag.String("pattern", "random", "each cycle's user: random, sticky (to one address) or new")
 	connections := flag.Int("connections", 64, "clients, each with a connection of its own")
@@ -135,6 +137,7 @@ func main() {
 			TLS:     config,
 			Feature: *feature,
 			Vendor:  *vendor,
+			Limit:   *limit,
 			Number:  number,
 			Random:  rand.New(rand.NewSource(seed + int64(number))),
 		}

@@ -18,6 +18,19 @@ redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', now)
 if redis.call('ZCARD', KEYS[1]) >= tonumber(ARGV[2]) then return 0 end
 return redis.call('ZADD', KEYS[1], now + 60, ARGV[1])`
 
+// With a per-user limit, the seat is also a member of the user's own sorted set, KEYS[2].
+const (
+	takeLimitedScript = `local now = tonumber(redis.call('TIME')[1])
+for i = 1, 2 do
+  redis.call('ZREMRANGEBYSCORE', KEYS[i], '-inf', now)
+  if redis.call('ZCARD', KEYS[i]) >= tonumber(ARGV[i + 1]) then return 0 end
+end
+redis.call('ZADD', KEYS[2], now + 60, ARGV[1])
+return redis.call('ZADD', KEYS[1], now + 60, ARGV[1])`
+	giveLimitedScript = `redis.call('ZREM', KEYS[2], ARGV[1])
+return redis.call('ZREM', KEYS[1], ARGV[1])`
+)
+
 // redis checks out a seat with a script, and checks it in with a command.
 type redis struct {
 	connection     net.Conn
@@ -26,11 +39,19 @@ type redis struct {
 }
 
 func dialRedis(place Place) (Client, error) {
-	connection, err := net.Dial("tcp", place.Address)
+	connection, err := place.connect()
 	if err != nil {
 		return nil, err
 	}
 	r := &redis{connection: connection, answers: bufio.NewReader(connection)}
+	if place.Token != "" {
+		if _, err := r.ask(command("AUTH", place.Token)); err != nil {
+			return nil, err
+		}
+	}
+	if place.Limit > 0 {
+		return newLimitedRedis(r, place)
+	}
 	script, err := r.ask(command("SCRIPT", "LOAD", takeScript))
 	if err != nil {
 		return nil, err
@@ -52,6 +73,29 @@ func (r *redis) Give() error {
 		err = fmt.Errorf("the seat was lost: %q", answer)
 	}
 	return err
+}
+
+// limitedRedis also enforces a per-user limit, with one script for a checkout and one for a checkin.
+type limitedRedis struct {
+	*redis
+	place            Place
+	takeSHA, giveSHA string
+}
+
+func newLimitedRedis(r *redis, place Place) (Client, error) {
+	take, err := r.ask(command("SCRIPT", "LOAD", takeLimitedScript))
+	if err != nil {
+		return nil, err
+	}
+	give, err := r.ask(command("SCRIPT", "LOAD", giveLimitedScript))
+	return &limitedRedis{r, place, take, give}, err
+}
+
+func (r *limitedRedis) Take(user *User) (bool, error) {
+	own, holder := "cad/"+user.name(), user.holder(r.place)
+	r.take = command("EVALSHA", r.takeSHA, "2", "cad", own, holder, strconv.Itoa(seats), strconv.Itoa(r.place.Limit))
+	r.giveBack = command("EVALSHA", r.giveSHA, "2", "cad", own, holder)
+	return r.redis.Take(user)
 }
 
 // ask sends a command and reads the reply: an integer, a status or a string.
@@ -78,9 +122,10 @@ func (r *redis) line() (string, error) {
 }
 
 func command(words ...string) string {
-	text := fmt.Sprintf("*%d\r\n", len(words))
+	text := append(make([]byte, 0, 256), "*"+strconv.Itoa(len(words))+"\r\n"...)
 	for _, word := range words {
-		text += fmt.Sprintf("$%d\r\n%s\r\n", len(word), word)
+		text = strconv.AppendInt(append(text, '$'), int64(len(word)), 10)
+		text = append(append(append(text, "\r\n"...), word...), "\r\n"...)
 	}
-	return text
+	return string(text)
 }

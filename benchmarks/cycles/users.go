@@ -13,6 +13,22 @@ type User struct {
 	busy                 atomic.Bool
 }
 
+// name returns the user's name. Without distinct users, every client is the same person.
+func (u *User) name() string {
+	if u == nil {
+		return "ann"
+	}
+	return u.Name
+}
+
+// holder returns what other systems store about the holder of a seat.
+func (u *User) holder(place Place) string {
+	if u == nil {
+		return fmt.Sprintf("ann@ws12/%d", place.Number)
+	}
+	return u.Name + "@" + u.Host + "/" + u.ClientID
+}
+
 // population hands out users. A user is in at most one cycle at a time, so no per-user limit can
 // legitimately deny a checkout.
 type population struct {

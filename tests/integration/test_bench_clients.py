@@ -1,12 +1,14 @@
 """The clients of the comparison benchmark check seats out and in against real servers."""
 
 import shutil
+from dataclasses import replace
 
 import pytest
 
-from benchmarks import other_systems
-from benchmarks.comparison import SETUPS
-from benchmarks.load_generator import run_load
+from benchmarks import other_systems, systems
+from benchmarks.checkout_kinds import KINDS
+from benchmarks.comparison_setups import COMPARISONS
+from benchmarks.load_generator import MINIMAL, Workload, run_load
 
 pytestmark = [
     pytest.mark.gate,
@@ -15,25 +17,56 @@ pytestmark = [
 ]
 
 
-def _benchmark_setups():
+def _benchmark_setups(*tables):
     installed = {"licraft", *other_systems.installed_versions()}
-    for way in SETUPS:
-        marks = [] if way.system == "licraft" else [pytest.mark.soak]
-        if way.system not in installed:
-            marks.append(pytest.mark.skip(reason=f"needs {way.system}"))
-        yield pytest.param(way, marks=marks, id=way.name)
+    for table in tables:
+        for setup in COMPARISONS[table].setups:
+            marks = [pytest.mark.soak]
+            if setup.system not in installed:
+                marks.append(pytest.mark.skip(reason=f"needs {setup.system}"))
+            yield pytest.param(setup, marks=marks, id=f"{table}: {setup.name}")
 
 
-@pytest.mark.parametrize("way", list(_benchmark_setups()))
-def test_every_client_checks_a_seat_out_and_in(way):
-    with way.start() as served:
-        load = run_load(way.client or way.system, served, 4, 0.3)
+def _check_production_rules(system, served, workload, folder):
+    """Check that a system limits each user, and that TLS and authentication are really on."""
+    one_user = run_load(system, served, 16, 0.5, workload=replace(workload, users=0))
+    assert (one_user.refused > 0, one_user.errors) == (True, 0)
+    with pytest.raises(SystemExit, match="could not connect"):
+        run_load(system, replace(served, ca=systems.write_tls_files(folder).ca), 1, 0.1)
+    if system == "redis":  # Redis authenticates connections, and the others each request.
+        with pytest.raises(SystemExit, match="could not connect"):
+            run_load(system, replace(served, token=""), 1, 0.1)
+    else:
+        assert run_load(system, replace(served, token=""), 1, 0.5).errors == 1
+
+
+@pytest.mark.parametrize("setup", list(_benchmark_setups(*COMPARISONS)))
+def test_every_client_checks_a_seat_out_and_in(setup):
+    with setup.start() as served:
+        load = run_load(setup.client or setup.system, served, 4, 0.3, workload=setup.workload)
     assert load.done > 0
     assert (load.refused, load.errors) == (0, 0)
 
 
-def test_a_seat_can_be_renewed_over_and_over():
-    with SETUPS[0].start() as served:
-        load = run_load("licraft", served, 4, 0.3, renew=True)
-    assert load.done > 4
-    assert load.errors == 0
+@pytest.mark.parametrize("setup", list(_benchmark_setups("production")))
+def test_every_system_enforces_the_production_rules(setup, tmp_path):
+    with setup.start() as served:
+        _check_production_rules(setup.system, served, setup.workload, tmp_path)
+
+
+def test_a_plain_server_grants_and_renews_seats_but_issues_no_proofs(capsys):
+    with systems.run_pinned_licraft(1) as served:
+        for renew in (False, True):
+            load = run_load("licraft", served, 4, 0.3, renew=renew, workload=MINIMAL)
+            assert (load.done > 0, load.refused, load.errors) == (True, 0, 0)
+        assert run_load("licraft", served, 1, 0.5, workload=Workload(proofs=True)).errors == 1
+    assert "the response has no proof" in capsys.readouterr().err
+
+
+def test_a_production_pool_has_https_tokens_proofs_and_a_per_user_limit(tmp_path):
+    workload = KINDS["limit-proof"].workload
+    with systems.run_pinned_licraft(3, setup=systems.PRODUCTION) as served:
+        for renew in (False, True):
+            load = run_load("licraft", served, 4, 0.5, renew=renew, workload=workload)
+            assert (load.done > 0, load.refused, load.errors) == (True, 0, 0)
+        _check_production_rules("licraft", served, workload, tmp_path)

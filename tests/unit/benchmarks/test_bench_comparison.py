@@ -4,11 +4,13 @@ import os
 import subprocess
 import sys
 import time
+from dataclasses import replace
 
 import pytest
 
-from benchmarks.comparison import SETUPS
-from benchmarks.comparison_report import render_report, result_rows
+from benchmarks.checkout_kinds import format_rows
+from benchmarks.comparison_report import format_summary, render_report, result_rows
+from benchmarks.comparison_setups import COMPARISONS
 from benchmarks.load_generator import LoadResult, cpu_time_s, median_load
 
 pytestmark = pytest.mark.gate
@@ -18,37 +20,65 @@ def _load(done: int, errors: int = 0) -> LoadResult:
     return LoadResult(done, 0, errors, 2.0, 0.5, 1.5, 50.0, 0.4)
 
 
-def _document(*rates: float) -> dict[str, object]:
-    way = SETUPS[0]
+def _table(name: str, *rates: float) -> dict[str, object]:
+    comparison = COMPARISONS[name]
+    setup = comparison.setups[0]
     measured = {"p50_ms": 0.5, "p99_ms": 1.5, "server_us": 70.0, "client_busy": 0.4}
     runs = [
-        {"name": way.name, "run": n, "connections": 64, "per_s": rate, "refused": 0, "errors": 1}
+        {"name": setup.name, "run": n, "connections": 64, "per_s": rate, "refused": 0, "errors": 1}
         | measured
         for n, rate in enumerate(rates, 1)
     ]
+    heading = {"name": name, "title": comparison.title, "about": comparison.description}
+    return {**heading, "setups": [setup.report_fields()], "runs": runs}
+
+
+def _document() -> dict[str, object]:
     return {
         "date": "2026-12-23 12:00 UTC",
         "machine_line": "a <fast> machine",
         "versions": {"licraft": "0.1.0"},
         "left_out": ["zookeeper"],
         "seconds": 3.0,
-        "ways": [way.report_fields()],
-        "runs": runs,
+        "tables": [_table(name, 10000.0) for name in COMPARISONS],
     }
 
 
 def test_the_table_has_the_median_and_the_range_of_all_runs():
-    heads, line = result_rows(_document(9000.0, 21000.0, 10000.0))
+    heads, line = result_rows(_table("plain", 9000.0, 21000.0, 10000.0))
     told = dict(zip(heads, line, strict=True))
     assert (told["cycles/s"], told["lowest"], told["highest"]) == ("10,000", "9,000", "21,000")
     assert (told["errors"], told["clients busy"]) == ("3", "40%")
 
 
+def test_the_printed_table_has_the_median_the_range_and_the_failures():
+    text = format_summary(_table("production", 9000.0, 21000.0, 10000.0))
+    assert "licraft, pool of 3        3  10,000 (9,000 to 21,000)      70" in text
+    assert "Denied: 0. Errors: 3. The clients used at most 40% of a core." in text
+
+
 def test_html_report_lists_missing_systems_and_escapes_text():
-    text = render_report(_document(10000.0))
+    text = render_report(_document())
     assert "Not installed here: zookeeper" in text
     assert "a &lt;fast&gt; machine" in text
-    assert SETUPS[0].hindered in text
+    assert all(each.setups[0].hindered in text for each in COMPARISONS.values())
+
+
+def test_the_production_case_comes_first():
+    text = render_report(_document())
+    assert text.index("Production checkouts") < text.index("Plain checkouts")
+
+
+def test_each_kind_of_checkout_is_compared_with_the_plain_one_of_the_same_build():
+    proof = replace(_load(100), server_us=200.0)
+    rows = format_rows(
+        {
+            "old": {"plain": _load(1000), "proof": proof},
+            "new": {"plain": _load(200), "proof": proof.add_failures(_load(1, errors=2))},
+        }
+    )
+    assert rows[1] == ["old: proof", "50", "0.10", "200", "0.25", "40%", "0", "0"]
+    assert rows[3] == ["new: proof", "50", "0.50", "200", "0.25", "40%", "0", "2"]
 
 
 def test_a_median_keeps_the_errors_of_all_runs():

@@ -47,9 +47,11 @@ def test_the_machine_is_named_with_its_python_and_how_that_was_built():
 
 def test_a_table_has_aligned_columns():
     assert format_table(["a", "bb"], [["xxx", "1"]]).splitlines() == [
+        "===  ==",
         "a    bb",
-        "---  --",
+        "===  ==",
         "xxx   1",
+        "===  ==",
     ]
 
 
