@@ -4,6 +4,9 @@
 with serial numbers, and retries one entry at a time until it is committed. The replicated state
 remembers each server's last serial number, so a duplicate entry has no effect.
 `Proposer.try_commit_once` is for idempotent commands.
+
+A log entry costs every server far more than a command does. During a burst, `submit_batched` and
+`try_commit_batched` therefore delay their commands briefly, so that many share an entry.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, MutableSequence
 from dataclasses import dataclass
 
 from licraft.core.codec import encode_command, encode_entry, join_encoded_commands
@@ -26,7 +29,8 @@ log = logging.getLogger(__name__)
 
 _ATTEMPT_S = 1.0
 _PAUSE_S = 0.05
-_MAX_COMMANDS = 64
+_BATCH_DELAY_S = 0.025
+_MAX_COMMANDS = 256
 _MAX_QUEUE = 10_000
 _MAX_BYTES = MAX_COMMAND_BYTES - 4096
 """The maximum total size of an entry's commands, leaving room for the entry's header."""
@@ -58,6 +62,9 @@ class Proposer:
         self._queue: deque[_PendingCommand] = deque()
         # The commands in the entry that is being proposed, whose serial number is `_serial`.
         self._entry: list[_PendingCommand] = []
+        self._batched: list[_PendingCommand] = []
+        self._batched_idempotent: list[Command] = []
+        self._batch_timer: asyncio.Task[None] | None = None
         self._attempts: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -69,6 +76,41 @@ class Proposer:
         it first; TooLarge if the command does not fit in a log entry; and OutcomeUnknown if this
         server stops before the outcome is known.
         """
+        future = self._enqueue(command, self._queue)
+        self._propose_next_entry()
+        return future
+
+    def submit_batched(self, command: Command) -> asyncio.Future[CommandOutcome]:
+        """Like `submit`, but wait briefly for more commands. Other commands may overtake it."""
+        self._start_batch_timer()
+        return self._enqueue(command, self._batched)
+
+    def try_commit_batched(self, command: Command) -> None:
+        """Like `try_commit_once`, but wait briefly for more commands."""
+        self._start_batch_timer()
+        self._batched_idempotent.append(command)
+
+    def _start_batch_timer(self) -> None:
+        if self._batch_timer is None:
+            self._batch_timer = self._spawn_task(self._propose_batches_after_delay())
+
+    async def _propose_batches_after_delay(self) -> None:
+        await asyncio.sleep(_BATCH_DELAY_S)  # Let more commands arrive.
+        self._batch_timer = None
+        commands, self._batched_idempotent = self._batched_idempotent, []
+        for start in range(0, len(commands), _MAX_COMMANDS):
+            self.try_commit_once(*commands[start : start + _MAX_COMMANDS])
+        self._move_batch_to_queue()
+        self._propose_next_entry()
+
+    def _move_batch_to_queue(self) -> None:
+        self._queue += self._batched
+        self._batched.clear()
+
+    def _enqueue(
+        self, command: Command, queue: MutableSequence[_PendingCommand]
+    ) -> asyncio.Future[CommandOutcome]:
+        """Encode a command and append it to `queue`, or else fail the future that is returned."""
         future: asyncio.Future[CommandOutcome] = asyncio.get_running_loop().create_future()
         future.add_done_callback(_consume_exception)
         if len(self._queue) >= _MAX_QUEUE:
@@ -84,8 +126,7 @@ class Proposer:
             why = f"{name} is {len(written)} bytes, but a log entry holds at most {_MAX_BYTES}"
             future.set_exception(TooLarge(why))
             return future
-        self._queue.append(_PendingCommand(written, version, future))
-        self._propose_next_entry()
+        queue.append(_PendingCommand(written, version, future))
         return future
 
     def try_commit_once(
@@ -219,6 +260,7 @@ class Proposer:
     def _fail_all_commands(self, kind: type[ProposalError], why: str) -> None:
         """Fail all submitted commands, both in flight and queued."""
         self._fail_current_entry(kind, why)
+        self._move_batch_to_queue()
         while self._queue:
             _fail_command(self._queue.popleft(), kind, why)
 

@@ -17,6 +17,7 @@ from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.commands import Adopt, Claim, HandOver
 from licraft.core.events import CheckoutMoved
 from licraft.core.state import PoolState
+from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.proposer import Proposer
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.seats.grant_times import PeerGrantTimes
@@ -29,6 +30,8 @@ from licraft.util.clock import Clock
 
 MAX_PENDING_HANDOVERS = 10_000
 _RESEND_INTERVAL_S = 1.0
+_MAX_UNBATCHED_PER_S = 40
+"""How many moves per second are proposed without delay. Beyond that, they share log entries."""
 
 
 @dataclass(slots=True)
@@ -67,6 +70,8 @@ class CheckoutMover:
         self._grant_times = grant_times
         self._pending_handovers: dict[str, _PendingHandover] = {}
         self._adoptions: dict[str, tuple[asyncio.Future[CommandOutcome], TokenDetails]] = {}
+        self._burst_window = IntervalTimer(1.0)
+        self._moves_in_window = 0
         # Moves applied from the log before this process is up and has a ledger; the log index up to
         # which they are complete; and whether a snapshot skipped over any.
         self._buffered_moves: list[CheckoutMoved] = []
@@ -111,8 +116,18 @@ class CheckoutMover:
             claim = _PendingHandover(command, fields.details, response, now)
             self._pending_handovers[fields.id] = claim
         claim.requested_s = now
-        self._proposer.try_commit_once(claim.command)
+        if self._count_toward_burst():
+            self._proposer.try_commit_batched(claim.command)
+        else:
+            self._proposer.try_commit_once(claim.command)
         return claim.result
+
+    def _count_toward_burst(self) -> bool:
+        """Count a proposed move, and return whether this second has had many already."""
+        if self._burst_window.start_if_due(self._now()):
+            self._moves_in_window = 0
+        self._moves_in_window += 1
+        return self._moves_in_window > _MAX_UNBATCHED_PER_S
 
     def tick(self) -> None:
         """Cancel the handover requests whose clients have stopped retrying."""
@@ -144,7 +159,10 @@ class CheckoutMover:
             down_index,
             self._server,
         )
-        future = self._proposer.submit(command)
+        if self._count_toward_burst():
+            future = self._proposer.submit_batched(command)
+        else:
+            future = self._proposer.submit(command)
         self._adoptions[fields.id] = future, fields.details
         future.add_done_callback(lambda _: self._adoptions.pop(fields.id, None))
         return future

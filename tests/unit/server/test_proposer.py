@@ -272,3 +272,21 @@ async def test_commands_of_two_versions_are_not_in_one_entry():
     await asyncio.gather(*outcomes)
     assert written == [1, 1, 1, LATEST_STATE_VERSION]
     assert [len(entry.commands) for entry in machine.entries[-3:]] == [1, 1, 2]
+
+
+async def test_batched_commands_share_an_entry_and_do_not_delay_others():
+    machine, _, proposer = await a_proposer()
+    batched = [proposer.submit_batched(command(n)) for n in range(3)]
+    await proposer.submit(command(3))
+    assert not any(future.done() for future in batched)
+    await asyncio.gather(*batched)
+    assert machine.serials == [1, 2]
+
+
+async def test_batched_command_is_not_proposed_in_a_later_incarnation():
+    machine, _, proposer = await a_proposer()
+    future = proposer.submit_batched(command())
+    proposer.begin_incarnation(2)
+    await asyncio.sleep(1.0)
+    assert isinstance(future.exception(), NotExecuted)
+    assert not machine.serials
