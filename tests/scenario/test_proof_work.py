@@ -1,5 +1,6 @@
 """Servers do no more work for a license proof than it needs, and never reuse an outdated result."""
 
+import asyncio
 from datetime import timedelta
 
 import pytest
@@ -46,6 +47,21 @@ async def test_each_checkout_shows_the_code_that_is_valid_now():
         await site.pass_days(3)
         assert check_out_at_once(pool).proof.code == third
         assert not site.state.rights.held
+
+
+async def test_a_waiting_request_is_counted_under_the_license_that_frees_its_seat():
+    async with InProcessPool(1) as pool:
+        site = Site(pool)
+        sold = site.code(1)
+        await site.install(sold)
+        first = await site.start()
+        waiting = asyncio.ensure_future(site.start(wait=30.0))
+        await pool.advance(1.0)
+        await site.install(sold, site.code(5, CUSTOMER), settle_s=5.0)
+        assert not waiting.done(), "the customer's own seats have no proof"
+        await first.stop()
+        assert (await waiting).is_licensed
+        assert site.state.rights.proofs == {"cad": 1}
 
 
 async def test_a_server_proves_a_code_only_while_it_trusts_the_vendor_key():

@@ -119,7 +119,7 @@ class AdmissionController:
 
     def _check_required_options(self, request: CheckoutRequest) -> Problem | None:
         """Return a denial if no license code has the options that the request names."""
-        if self.codes.select(request.feature, filter_for_request(request)).groups:
+        if self.codes.select_for_request(request).groups:
             return None
         version = f" for version {request.version}" if request.version else ""
         summary = f"no license code{version} has {' and '.join(request.options or ())}"
@@ -135,7 +135,7 @@ class AdmissionController:
         if self._replicated.state.rights.policy or len(seats.versions) > 1:
             return True
         if request.nonce:
-            return self.codes.select(request.feature, filter_for_request(request)).needs_claim
+            return self.codes.select_for_request(request).needs_claim
         return seats.feature in self._licenses.terms.different_options
 
     def _build_grant_plan(
@@ -226,12 +226,17 @@ class AdmissionController:
         time limit inherited from a checkout that this request replaces, and `claim_id` names the
         request's quota claim, if it has one.
         """
-        feature, wanted = request.feature, options.code_filter or filter_for_request(request)
+        feature, wanted = request.feature, options.code_filter
+        wants_proof = bool(request.nonce) if wanted is None else wanted.vendors is not None
         key, is_proved = "", False
         if (lost := options.lost) is not None:
             key, is_proved = self.codes.terms_of(claim_id, lost), lost.is_proved
-        elif wanted.vendors is not None or feature in self._licenses.terms.different_options:
-            selection = self.codes.select(feature, wanted)
+        elif wants_proof or feature in self._licenses.terms.different_options:
+            selection = (
+                self.codes.select_for_request(request)
+                if wanted is None
+                else self.codes.select(feature, wanted)
+            )
             key = (claim_id and self.codes.terms_of(claim_id)) or selection.best_key
             is_proved = selection.provable is not None
         seats = self._replicated.state.table.features[feature]

@@ -8,7 +8,6 @@ seats. Most take unused seats and are answered synchronously from memory. The re
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from functools import partial
 
 import msgspec
 from msgspec import UNSET
@@ -103,7 +102,7 @@ class CheckoutHandler:
         if request.retry:
             return self._retry_checkout(request)
         if request.nonce and not is_proved:
-            return self._proofs.checkout_with_proof(request, partial(self.checkout, is_proved=True))
+            return self._proofs.checkout_with_proof(request, self.checkout(request, is_proved=True))
         if request.instead_of:
             return self._replace_checkout(request, request.instead_of)
         denial = self._responses.check_can_grant()

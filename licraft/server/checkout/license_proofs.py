@@ -16,7 +16,7 @@ retry with a new nonce.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable
 from dataclasses import replace
 from typing import TypeVar
 
@@ -42,7 +42,7 @@ from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector, filter_for_request
 from licraft.server.license.proof_signer import ProofSigner
-from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE
+from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE, CodeGroup
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
@@ -54,7 +54,6 @@ _NONCE_CACHE_SLACK = 1000
 """The nonce cache is not pruned until it has at least this many entries."""
 _NO_CLAIM = QuotaClaim((), "", 0)
 
-RequestT = TypeVar("RequestT", CheckoutRequest, CheckoutsRequest)
 ResponseT = TypeVar("ResponseT", Authorization, CheckoutsAnswer, HeartbeatAnswer)
 _Response = tuple[int, ResponseT | Problem]
 _Result = _Response[ResponseT] | Awaitable[_Response[ResponseT]]
@@ -92,18 +91,25 @@ class ProofIssuer:
     # -- checkouts --------------------------------------------------------------------------
 
     def checkout_with_proof(
-        self, request: RequestT, handler: Callable[[RequestT], _Result[ResponseT]]
-    ) -> _Result[ResponseT]:
-        """Run the given checkout handler, and add signed license proofs to its response."""
-        result = handler(request)
-        if isinstance(result, tuple):
-            self._add_proofs_to_checkouts(request, result[1])
-            return result
-        return self._await_checkouts_and_add_proofs(request, result)
+        self, request: CheckoutRequest, result: _Result[Authorization]
+    ) -> _Result[Authorization]:
+        """Add a signed license proof to the `result` of a single-feature checkout."""
+        if not isinstance(result, tuple):
+            return self.await_checkouts_and_add_proofs(request, result)
+        granted = result[1]
+        if isinstance(granted, Authorization):
+            selection = self._codes.select_for_request(request)
+            if selection.needs_claim:
+                self._add_proofs_to_checkouts(request, granted)
+            elif selection.provable is not None:
+                # Only new seats are granted without waiting, and they get the best terms.
+                self._add_proof(request, granted, selection.groups[0])
+        return result
 
-    async def _await_checkouts_and_add_proofs(
-        self, request: RequestT, result: Awaitable[_Response[ResponseT]]
+    async def await_checkouts_and_add_proofs(
+        self, request: CheckoutRequest | CheckoutsRequest, result: Awaitable[_Response[ResponseT]]
     ) -> _Response[ResponseT]:
+        """Wait for the response to a checkout request, and add signed license proofs to it."""
         done = await result
         await self.add_proofs(request, done[1])
         return done
@@ -123,31 +129,44 @@ class ProofIssuer:
         self, request: CheckoutRequest | CheckoutsRequest, response: object
     ) -> None:
         """Add a signed license proof to each checkout that the client's vendor has licensed."""
-        nonce, wanted = request.nonce or "", filter_for_request(request)
+        wanted = filter_for_request(request)
         for each in _grants_in_response(response):
             fields = decode_trusted_token(each.token)
             group = self._codes.find_proving_group(each.id, each.feature, wanted, fields)
-            if group is None:
-                continue
-            known = self._grants.ledger.get(each.id)
-            is_repeated = known is not None and self._remember_first_nonce(known, nonce) != nonce
-            # A second nonce may be another client's, which needs a license that allows sharing.
-            if is_repeated and wanted.vendors and not group.code.program_options.get(SHARE):
-                continue
-            ttl_s = each.ttl = _limit_ttl(each.ttl, group.key)
-            if each.heartbeat > ttl_s / 3:
-                each.heartbeat = ttl_s / 3
-            seats = ProvedSeats(
-                request.id or "",
-                "granted",
-                each.id,
-                each.feature,
-                each.count,
-                round(ttl_s * 1000),
-                group.code_signature,
-            )
-            proof = each.proof = self._signer.sign_proof(nonce, (seats,))
-            proof.code = group.code.code
+            if group is not None:
+                self._add_proof(request, each, group)
+
+    def _add_proof(
+        self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization, group: CodeGroup
+    ) -> None:
+        """Add a license proof to a checkout, unless it already got one for another nonce.
+
+        Otherwise several clients could each obtain a proof for the same seat. Checkouts that the
+        license allows clients to share are exempt.
+        """
+        nonce, id = request.nonce or "", granted.id
+        known = self._grants.ledger.get(id)
+        if (
+            known is not None
+            and self._remember_first_nonce(known, nonce) != nonce
+            and parse_vendor_fingerprints(nonce)
+            and not group.code.program_options.get(SHARE)
+        ):
+            return
+        ttl_s = granted.ttl = _limit_ttl(granted.ttl, group.key)
+        if granted.heartbeat > ttl_s / 3:
+            granted.heartbeat = ttl_s / 3
+        seats = ProvedSeats(
+            request.id or "",
+            "granted",
+            id,
+            granted.feature,
+            granted.count,
+            round(ttl_s * 1000),
+            group.code_signature,
+        )
+        proof = granted.proof = self._signer.sign_proof(nonce, (seats,))
+        proof.code = group.code.code
 
     def _remember_first_nonce(self, checkout: LedgerCheckout, nonce: str) -> str:
         """Record that a checkout gets a license proof, and return its first proof's nonce."""

@@ -53,11 +53,10 @@ class MultiFeatureHandler:
         """
         if request.retry:
             return self._retry_checkout(request)
-        return (
-            self._proofs.checkout_with_proof(request, self._checkout_without_proof)
-            if request.nonce
-            else self._checkout_without_proof(request)
-        )
+        result = self._checkout_without_proof(request)
+        if request.nonce:
+            return self._proofs.await_checkouts_and_add_proofs(request, result)
+        return result
 
     async def _retry_checkout(self, request: CheckoutsRequest) -> CheckoutsResult:
         """Return the checkouts that an earlier attempt got on any server, or else grant them."""

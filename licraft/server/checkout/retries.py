@@ -12,18 +12,24 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from typing import TypeVar
 
 import msgspec
 from msgspec import UNSET, structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.ledger import LedgerCheckout
-from licraft.schema.checkouts import Authorization, CheckoutRequest, CheckoutsAnswer
+from licraft.schema.checkouts import (
+    Authorization,
+    CheckoutRequest,
+    CheckoutsAnswer,
+    CheckoutsRequest,
+)
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import AcquiredCheckout
 from licraft.server.checkout.grant_plan import GrantKind
 from licraft.server.checkout.job_steps import JobStepManager
-from licraft.server.checkout.license_proofs import ProofIssuer, RequestT
+from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.rpc import Codec, Rpc, msgpack_codec
@@ -32,6 +38,8 @@ from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_ownership import find_client_checkout, is_same_request
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
+
+RequestT = TypeVar("RequestT", CheckoutRequest, CheckoutsRequest)
 
 
 class _Retry(msgspec.Struct, array_like=True):

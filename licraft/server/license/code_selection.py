@@ -92,21 +92,35 @@ class CodeSelector:
         self._signer = signer
         self._cache: dict[tuple[str, CodeFilter], CodeSelection] = {}
         self._cached_for: tuple[object, ...] = ()
+        self._latest: tuple[CheckoutRequest, CodeSelection] | None = None
 
     def select(self, feature: str, wanted: CodeFilter) -> CodeSelection:
         """Return the codes that fit. If none that fit can give a proof, return those without."""
-        known, licenses = self._cache, self._licenses
-        # This is `memoize_by` written out, because its two calls would cost as much as the lookup.
-        source = licenses.terms, licenses.vendor_keys, self._replicated.state.members_index
-        if source != self._cached_for:
-            self._cached_for = source
-            known.clear()
+        self._drop_outdated_selections()
+        known = self._cache
         found = known.get((feature, wanted))
         if found is None:
             if len(known) > _MAX_CACHE_ENTRIES:
                 known.clear()
             found = known[feature, wanted] = self._compute_selection(feature, wanted)
         return found
+
+    def select_for_request(self, request: CheckoutRequest) -> CodeSelection:
+        """Return the codes that fit a request. Each step of one checkout asks for them again."""
+        if self._latest is not None and self._latest[0] is request:
+            self._drop_outdated_selections()
+            if self._latest is not None:
+                return self._latest[1]
+        selection = self.select(request.feature, filter_for_request(request))
+        self._latest = request, selection
+        return selection
+
+    def _drop_outdated_selections(self) -> None:
+        licenses = self._licenses
+        source = licenses.terms, licenses.vendor_keys, self._replicated.state.members_index
+        if source != self._cached_for:
+            self._cached_for, self._latest = source, None
+            self._cache.clear()
 
     def _compute_selection(self, feature: str, wanted: CodeFilter) -> CodeSelection:
         terms = self._licenses.terms
