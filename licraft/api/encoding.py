@@ -5,13 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncIterator
 from http import HTTPStatus
+from typing import Final
 
 import msgspec
 
 from licraft.api.response import PROBLEM_JSON, PROBLEM_TITLES, Header, Response
 from licraft.schema.problems import PROBLEM_TYPE, Problem
 
-_encode = msgspec.json.Encoder().encode
+_encode: Final = msgspec.json.Encoder().encode
 
 _NO_BUFFERING_HEADERS = ((b"cache-control", b"no-store"), (b"x-accel-buffering", b"no"))
 """Headers that stop proxies, including nginx, from buffering an event stream."""

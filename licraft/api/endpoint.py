@@ -9,7 +9,7 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from typing import Any
+from typing import Any, Final
 
 from licraft.api.access import AccessControl, AccessLevel
 from licraft.api.decoding import (
@@ -33,7 +33,7 @@ from licraft.server.license_server import LicenseServer
 
 log = logging.getLogger(__name__)
 
-_NO_PARAMETERS: Mapping[str, str] = {}
+_NO_PARAMETERS: Final[Mapping[str, str]] = {}
 
 
 PendingResponse = Coroutine[Any, Any, Response]

@@ -42,6 +42,7 @@ _EVENTS_PATH = "/v1/events"
 _MAX_CACHED_HEADERS = 4096
 _MAX_UNSENT: Final = 256
 _MAX_REQUESTS_PER_ITERATION: Final = 256
+_set_client_address: Final = CLIENT_ADDRESS.set  # Saves two lookups in every request.
 _SPARE_CONNECTIONS: Final = 64
 """How far the connection limit may be exceeded while evicted connections are still closing."""
 _WAITING_ROUTES: Final = ("checkout", "checkout_all")
@@ -368,7 +369,7 @@ class HttpServerConnection:
             end = data.find(_END_OF_HEADERS) + len(_END_OF_HEADERS)
             head = self._header_cache.get(data[:end])
             if head is not None and len(data) - end == head.body_bytes:
-                CLIENT_ADDRESS.set(self._address)
+                _set_client_address(self._address)
                 answer = head.endpoint.handle(data[end:])
                 if type(answer) is Response:
                     self._shared.send(self.transport, self._shared.encode_response(answer))

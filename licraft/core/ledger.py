@@ -11,13 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from heapq import heappop, heappush
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from licraft.core.client_identity import ClientIdentity
 
-MAX_EXPIRY_DELAY_S = 0.25
+MAX_EXPIRY_DELAY_S: Final = 0.25
 """The longest delay in detecting an expiry, unless very many coincide. It is never early."""
-_HEARTBEAT_RESOLUTION_S = MAX_EXPIRY_DELAY_S / 4
+_HEARTBEAT_RESOLUTION_S: Final = MAX_EXPIRY_DELAY_S / 4
 """Heartbeats within this interval share the first one's timestamp object, to save memory."""
 _MIN_RESCAN_INTERVAL_S = MAX_EXPIRY_DELAY_S / 2
 _MAX_SCANNED_PER_CALL = 10_000

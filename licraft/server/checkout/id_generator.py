@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from typing import Final
 
 from msgspec import structs
 
@@ -10,10 +11,11 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.public_client_ids import GENERATED_ID_PREFIX, hash_client_id
 
-_BYTES = 16
-_BATCH_SIZE = 256
-_MARK, _MARK_AFTER = ":", 8
-_CHARS = 2 * _BYTES + len(_MARK)
+_BYTES: Final = 16
+_BATCH_SIZE: Final = 256
+_MARK: Final = ":"
+_MARK_AFTER: Final = 8
+_CHARS: Final = 2 * _BYTES + len(_MARK)
 
 
 class IdGenerator:

@@ -9,18 +9,19 @@ import hashlib
 import hmac
 from base64 import urlsafe_b64decode
 from binascii import a2b_base64, b2a_base64
+from typing import Final
 
 import msgspec
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.server.seats.token_fields import TokenDetails, TokenFields
 
-_MAC_BYTES = 16
-_VERSION = 1
-_STANDARD = bytes.maketrans(b"-_", b"+/")
-_URL_SAFE = bytes.maketrans(b"+/", b"-_")
+_MAC_BYTES: Final = 16
+_VERSION: Final = 1
+_STANDARD: Final = bytes.maketrans(b"-_", b"+/")
+_URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 
-_decode = msgspec.msgpack.Decoder(TokenFields).decode
+_decode: Final = msgspec.msgpack.Decoder(TokenFields).decode
 
 
 def decode_trusted_token(token: str) -> TokenFields:
