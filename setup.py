@@ -8,6 +8,7 @@ import gc
 import os
 import re
 import sys
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -50,14 +51,14 @@ HOT = """
     licraft/server/seats/waiters.py
 """
 
-FLAGS = ["-fno-plt", "-w"]
-"""Call Python's C API without a detour, and spend no time on warnings about generated code."""
+FLAGS = ["-fno-plt", "-Wno-error", "-Werror=implicit-function-declaration"]
+"""Call Python's C API directly, and do not fail for a new compiler's harmless warning."""
 BATCHES = 6
 """The modules are compiled in batches, because each run of the compiler parses the same headers."""
 MAX_JOBS = 4
 """Limits memory use, also in a container that may use only a fraction of the CPUs that it sees."""
 
-COLD_FUNCTION = re.compile(r"^\w.*\b(CPy\w+(?:_top_level__|_gen___\w+))\(.*\) \{$", re.MULTILINE)
+COLD_FUNCTION = re.compile(r"^\w.*\bCPy\w+(?:_top_level__|_gen___\w+)\(.*\) \{$", re.MULTILINE)
 """A module's initialization or a part of a coroutine: much code that is not worth optimizing."""
 DEFINE_UNOPTIMIZED = """
 #ifdef __clang__
@@ -74,8 +75,8 @@ def generate_extensions() -> list[Extension]:
 
     paths = HOT.split()
     print(f"licraft: compiling {len(paths)} modules, about 30 s on two cores", file=sys.stderr)
-    options = ["--config-file=", "--ignore-missing-imports"]
-    extensions = mypycify([*options, *paths], opt_level="1", debug_level="0", multi_file=True)
+    arguments = ["--config-file=packaging/mypyc.ini", *paths]
+    extensions = mypycify(arguments, opt_level="1", debug_level="0", multi_file=True)
     gc.freeze()  # Collecting mypy's syntax trees would take seconds, at the latest on exit.
     return extensions
 
@@ -85,13 +86,18 @@ def split_evenly(sources: list[Path]) -> list[list[Path]]:
     batches: list[list[Path]] = [[] for _ in range(BATCHES)]
     for source in sorted(sources, key=os.path.getsize, reverse=True):
         min(batches, key=lambda batch: sum(map(os.path.getsize, batch))).append(source)
-    return batches
+    return [batch for batch in batches if batch]
 
 
-def join_sources(sources: list[Path]) -> str:
-    """Return the C code of all `sources`, with the cold functions marked."""
-    code = "\n".join(source.read_text("utf-8") for source in sources)
-    return DEFINE_UNOPTIMIZED + COLD_FUNCTION.sub(r"UNOPTIMIZED \g<0>", code)
+def group_shims(shims: list[Extension]) -> list[list[Extension]]:
+    """Group the shims so that no group has two with the same file name, and thus entry point."""
+    seen: Counter[str] = Counter()
+    groups = defaultdict(list)
+    for shim in shims:
+        name = shim.name.rpartition(".")[2]
+        seen[name] += 1
+        groups[seen[name]].append(shim)
+    return list(groups.values())
 
 
 def count_jobs() -> int:
@@ -114,27 +120,44 @@ class ParallelBuildExt(build_ext):
         modules = [source for source in sources if source.name.startswith("__native")]
         runtime = [source for source in sources if source not in modules]
         # mypyc's runtime library has the only tight loops. The modules mostly call Python's C API.
-        batches = [(runtime, "-O3"), *((batch, "-O1") for batch in split_evenly(modules))]
+        batches = [*((batch, "-O1") for batch in split_evenly(modules)), (runtime, "-O2")]
         with ThreadPoolExecutor(count_jobs()) as pool:
-            objects = [
-                pool.submit(self.compile_batch, library, number, batch, level)
-                for number, (batch, level) in enumerate(batches)
-            ]
-            list(pool.map(self.build_extension, shims))
+            objects = [pool.submit(self.compile_batch, library, *each) for each in batches]
+            list(pool.map(self.build_shims, group_shims(shims)))
         library.sources, library.extra_objects = [], [each.result() for each in objects]
         self.build_extension(library)
 
-    def compile_batch(self, library: Extension, number: int, batch: list[Path], level: str) -> str:
+    def compile_batch(self, library: Extension, batch: list[Path], level: str) -> str:
         """Compile a batch of sources, and return the object file. A level in CFLAGS overrides."""
-        source = batch[0].with_name(f"batch{number}.c")
-        source.write_text(join_sources(batch), "utf-8")
+        code = "\n".join(source.read_text("utf-8") for source in batch)
+        joined = batch[0].with_suffix(".batch.c")
+        joined.write_text(
+            DEFINE_UNOPTIMIZED + COLD_FUNCTION.sub(r"UNOPTIMIZED \g<0>", code), "utf-8"
+        )
         levels = [flag for flag in os.environ.get("CFLAGS", "").split() if flag.startswith("-O")]
         return self.compiler.compile(
-            [str(source)],
+            [str(joined)],
             output_dir=self.build_temp,
             include_dirs=library.include_dirs,
             extra_postargs=[*library.extra_compile_args, *FLAGS, level, *levels],
         )[0]
+
+    def build_shims(self, shims: list[Extension]) -> None:
+        """Build one file with the entry points of all `shims`, and copy it to each one's place."""
+        first, *others = shims
+        joined = Path(first.sources[0]).with_suffix(".batch.c")
+        # Each shim also defines PyInit___init__, which only a compiled package would need.
+        parts = (
+            Path(shim.sources[0]).read_text("utf-8").replace("PyInit___init__", f"unused{number}")
+            for number, shim in enumerate(shims)
+        )
+        joined.write_text("\n".join(parts), "utf-8")
+        first.sources = [str(joined)]
+        self.build_extension(first)
+        for shim in others:
+            target = Path(self.get_ext_fullpath(shim.name))
+            target.parent.mkdir(parents=True, exist_ok=True)
+            self.copy_file(self.get_ext_fullpath(first.name), str(target))
 
 
 if os.environ.get("LICRAFT_COMPILE") == "1":
