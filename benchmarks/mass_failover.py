@@ -130,9 +130,7 @@ def measure(options: argparse.Namespace) -> FailoverResult:
         "  Python clients ": f"{python.least_valid_s:.1f} s",
         "slowest response, with its connection": f"{after.worst_request_s:.2f} s",
         "longest wait for a renewal": f"{after.worst_renewal_s:.2f} s",
-        "handshakes until then: begun, completed, resumed": (
-            f"{moved.dials:,}, {moved.handshakes:,}, {moved.resumed:,}"
-        ),
+        "handshakes until then: begun, completed": (f"{moved.dials:,}, {moved.handshakes:,}"),
         "survivors' seats": _join(f"{_count_on(name, after.owners):,}" for name in survivors),
         "survivors' CPU time until then": _join(f"{each:.1f} s" for each in cpu_s),
         "  per seat": f"{sum(cpu_s) / max(1, failed_over) * 1e6:,.0f} µs",

@@ -46,7 +46,6 @@ class HolderReport(msgspec.Struct, rename="pascal"):
     worst_renewal_s: float
     dials: int
     handshakes: int
-    resumed: int
     proofs: int
     bad_proofs: int
     problems: dict[str, int]

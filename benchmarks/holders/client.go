@@ -15,13 +15,14 @@ import (
 // A client's goroutines hold its lock except while they wait, so they take turns like asyncio tasks.
 type client struct {
 	sync.Mutex
-	changed   sync.Cond
-	number    int
-	name      string
-	transport *transport
-	timeouts  adaptiveTimeout
-	servers   serverList
-	failedAt  map[string]float64
+	changed       sync.Cond
+	number        int
+	name          string
+	transport     *transport
+	timeouts      adaptiveTimeout
+	servers       serverList
+	failedAt      map[string]float64
+	connectFactor float64
 
 	id, token   string
 	home, owner string // the URL for the next heartbeat, and the name of the seat's server
@@ -51,7 +52,10 @@ type result struct {
 func newClient(number int) *client {
 	c := &client{number: number, transport: newTransport(number), failedAt: map[string]float64{}}
 	c.name = fmt.Sprintf("%016x%016x", rand.Uint64(), rand.Uint64())
-	c.changed.L = c
+	c.changed.L, c.connectFactor = c, 1
+	if !config.Released {
+		c.connectFactor += connectJitter * rand.Float64()
+	}
 	return c
 }
 
@@ -160,7 +164,8 @@ func (c *client) updateServers(servers *serverList) {
 }
 
 // walk returns a function that yields each server once, in failover order, and then "".
-func (c *client) walk(home string, trustHome bool) func() string {
+// Unless `only` is empty, other servers are left out.
+func (c *client) walk(home string, trustHome bool, only map[string]bool) func() string {
 	tried := map[string]bool{}
 	return func() string {
 		urls := []string{home}
@@ -175,7 +180,7 @@ func (c *client) walk(home string, trustHome bool) func() string {
 			} else if failed && now() < at+c.ttlS {
 				rank = at
 			}
-			if !tried[url] && (best == "" || rank < lowest) {
+			if !tried[url] && (len(only) == 0 || only[url]) && (best == "" || rank < lowest) {
 				best, lowest = url, rank
 			}
 		}

@@ -29,12 +29,13 @@ type heartbeat struct {
 
 type attempt struct {
 	*client
-	ctx             context.Context
-	from            string // the client's home when the attempt began
-	waiting, pended bool
-	heartbeats      []*heartbeat
-	passedOver      map[string]bool
-	toldS           float64
+	ctx              context.Context
+	from             string // the client's home when the attempt began
+	waiting, pended  bool
+	heartbeats       []*heartbeat
+	passedOver       map[string]bool
+	toldS, slowUntil float64
+	connectRetries   int
 }
 
 func (c *client) renew() {
@@ -45,13 +46,12 @@ func (c *client) renew() {
 	if trustHome {
 		servers = firstTryServers
 	}
-	walk := c.walk(a.from, trustHome)
+	walk := c.walk(a.from, trustHome, nil)
 	for tries := 1; a.waiting && c.isValid(); tries++ {
 		latest := a.start(walk)
 		a.waitForResponse(latest)
 		if latest.outcome == nobody && a.unanswered() > 0 {
-			a.waitForSlowServers()
-			walk = c.walk(a.from, trustHome)
+			walk = c.walk(a.from, trustHome, a.waitForSlowServers())
 		} else if latest.outcome == nobody || (latest.outcome != running && tries >= servers) {
 			break
 		}
@@ -120,12 +120,33 @@ func (a *attempt) waitForResponse(h *heartbeat) {
 	}
 }
 
-func (a *attempt) waitForSlowServers() {
+func (a *attempt) waitForSlowServers() map[string]bool {
 	waitS := min(a.timeouts.failoverS(a.ttlS, a.remainingS()), a.remainingS()/2)
-	before := a.unanswered()
-	if !a.waitFor(waitS, func() bool { return a.unanswered() < before }) {
+	before, until := a.unanswered(), a.slowUntil
+	hasNews := func() bool { return a.unanswered() < before }
+	if a.slowUntil = 0; until == 0 {
+		until = now() + waitS
+	}
+	unreached := map[string]bool{}
+	for url := range a.passedOver {
+		if a.requestsTo(url) == 0 && !config.Released {
+			unreached[url] = true
+		}
+	}
+	if len(unreached) > 0 {
+		a.connectRetries++
+		if pauseS := retryDelay(a.connectRetries, a.ttlS); now()+pauseS < until {
+			if a.waitFor(pauseS, hasNews) {
+				return nil
+			}
+			a.slowUntil = until
+			return unreached
+		}
+	}
+	if !a.waitFor(until-now(), hasNews) {
 		a.timeouts.recordTimeout(waitS)
 	}
+	return nil
 }
 
 func (a *attempt) sendToNextServer(h *heartbeat, walk func() string) outcome {
@@ -161,7 +182,7 @@ func (a *attempt) sendToFirstReachable(h *heartbeat, walk func() string) (got re
 			url = walk()
 		}
 		if more = url != ""; more {
-			waitS = hedgeS
+			waitS = hedgeS * a.connectFactor
 			racing[url] = a.spawn(func() {
 				if response := a.send(ctx, h, url); h.owner == url {
 					got = response
@@ -187,10 +208,10 @@ func (a *attempt) sendToFirstReachable(h *heartbeat, walk func() string) (got re
 }
 
 func (a *attempt) send(ctx context.Context, h *heartbeat, url string) response {
-	connectS := min(a.ttlS/6, connectTimeoutS)
+	connectS := min(a.ttlS/6, connectTimeoutS) * a.connectFactor
 	return a.post(ctx, request{
 		url: url, path: "/v1/heartbeats", body: h.body,
-		connectS: connectS, handshakeS: tlsTimeoutFactor * connectS, readS: max(a.remainingS(), 0.25),
+		connectS: connectS, readS: max(a.remainingS(), 0.25),
 		claim: func() bool {
 			a.Lock()
 			defer a.Unlock()

@@ -29,7 +29,7 @@ type Config struct {
 	First     int    // the number of this process's first client
 	Clients   int
 	StartS    float64 // the clients start evenly within this time
-	Released  bool    // behave like the clients of earlier releases
+	Released  bool    // no jitter on connection timeouts, and no retries while a server is slow
 }
 
 // Report is the state of all clients, and what they have seen since the last mark.
@@ -46,7 +46,6 @@ type Report struct {
 	WorstRenewalS float64        // the longest time from a due heartbeat to the seat's renewal
 	Dials         int            // TLS handshakes begun
 	Handshakes    int            // TLS handshakes completed
-	Resumed       int            // of those, resumed sessions
 	Proofs        int            // proofs verified
 	BadProofs     int
 	Problems      map[string]int // error responses, by code

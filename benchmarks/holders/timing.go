@@ -16,6 +16,7 @@ const (
 	firstTryServers     = 3
 	minPendingS         = 0.25
 	timesSlowest        = 3.0
+	connectJitter       = 1.0 / 3
 	hedgeS              = 0.3
 	forever             = 1e6
 )

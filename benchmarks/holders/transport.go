@@ -50,13 +50,13 @@ type response struct {
 type request struct {
 	url, path string
 	body      []byte
-	// Time limits for the TCP connection, for the TLS handshake and for the response.
-	connectS, handshakeS, readS float64
+	// Timeouts for the TCP connection and for the response.
+	connectS, readS float64
 	// claim is called once the connection is ready. The request is sent only if it returns true.
 	claim func() bool
 }
 
-// transport keeps one client's idle connections and TLS sessions.
+// transport keeps one client's idle connections.
 type transport struct {
 	lock   sync.Mutex
 	idle   map[string]*connection
@@ -73,17 +73,15 @@ func newTransport(number int) *transport {
 			syscall.SetsockoptInt(int(fd), syscall.IPPROTO_IP, bindAddressNoPort, 1)
 		})
 	}
+	// No session is resumed: on real machines, each server's certificate is for another host.
 	t.tls = &tls.Config{RootCAs: roots, ServerName: "127.0.0.1"}
-	if !config.Released {
-		t.tls.ClientSessionCache = tls.NewLRUClientSessionCache(1)
-	}
 	return t
 }
 
 func (t *transport) connect(ctx context.Context, r request) *connection {
 	dialing, cancel := context.WithTimeout(ctx, duration(r.connectS))
 	defer cancel()
-	handshaking, cancel := context.WithTimeout(ctx, duration(r.connectS+r.handshakeS))
+	handshaking, cancel := context.WithTimeout(ctx, duration(r.connectS*(1+tlsTimeoutFactor)))
 	defer cancel()
 	socket, err := t.dialer.DialContext(dialing, "tcp", strings.TrimPrefix(r.url, "https://"))
 	if err != nil {
@@ -95,13 +93,9 @@ func (t *transport) connect(ctx context.Context, r request) *connection {
 		socket.Close()
 		return nil
 	}
-	resumed := secure.ConnectionState().DidResume
 	record(func(report *Report) {
 		report.Handshakes++
 		report.Open[r.url]++
-		if resumed {
-			report.Resumed++
-		}
 	})
 	return &connection{Conn: secure, url: r.url, reader: bufio.NewReaderSize(secure, 512)}
 }

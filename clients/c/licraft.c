@@ -3847,6 +3847,7 @@ struct session {
     int yields;         /* cancel when a seat is due for renewal */
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
+    double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
     struct sigpipe_guard sigpipe_guard;
     /* Called repeatedly while a request waits in a server's queue. */
     void (*on_poll)(struct session *, struct server *);
@@ -3990,12 +3991,17 @@ static void call_server(struct session *session, struct server *server, const ch
     int balancer = may_be_balancer(server), checks_queue = 0, missed = 0;
     double overdue_s = balancer ? clamp(1.5, 4 * timeout_s, RESPONSE_S) : RESPONSE_S;
     double now = clock_s(), probe_at = now + timeout_s, overdue_at = now + wait_s + overdue_s;
+    double connect_by = now + session->connect_s;
     memset(response, 0, sizeof *response);
     response->sent_at = now;
     int begun = request_begin(session, &request, server, path, body, ca_check.needs_certificate);
     while (begun && !request.done && !is_canceled(session)) {
         now = clock_s();
         if (response->alive && balancer && now > overdue_at) break;
+        if (session->connect_s > 0 && !has_arrived(&request)) {
+            if (is_looking_up(&request)) connect_by = now + session->connect_s;
+            if (now > connect_by) break;
+        }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */
             if (wait_s < 0 || now > overdue_at || (probe.call && (!checks_queue || missed++)))
@@ -4760,6 +4766,19 @@ static double heartbeat_timeout(struct client *client, struct seat **batch, int 
     return min_of(max_of(2 * home_s, ttl / 4), max_of(ttl / 8 + 0.5, left * 3 / 4));
 }
 
+/* Return how long a failover waits for a connection to `server`, or 0 for the whole heartbeat
+   timeout. The clients of a failed server all try the leader first, and this timeout passes those
+   that it has no time for on to the next server. It grows with each failure, for slow networks. */
+static double connect_timeout(struct client *client, const struct seat *seat,
+                              const struct server *server) {
+    lock();
+    double timeout_s = max_of(1, 3 * client->slowest_s) * (1 + seat->failures);
+    timeout_s *= 1 + random_fraction(client) / 3;
+    if (server == seat->home || server->listed != 1) timeout_s = 0;
+    unlock();
+    return timeout_s;
+}
+
 /* Schedule a retry, with backoff, for a seat that was not renewed. */
 static void schedule_retry(struct client *client, struct seat *seat) {
     double delay = 0.75;
@@ -5003,7 +5022,9 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
     if (!client->proves || make_proof_nonce(client, nonce))
         asked = build_heartbeat_body(client, server, batch, count, nonce, &body);
     if (asked) {
+        session->connect_s = connect_timeout(client, batch[0], server);
         call_server(session, server, "/v1/heartbeats", body.data, timeout_s, -1, &response);
+        session->connect_s = 0;
         reachable = response.status || response.took_s >= timeout_s;
         good = classify_response(client, server, &response, "results", NULL) == DONE;
         if (walk) plan_repeat(walk, server, &response);

@@ -1,7 +1,7 @@
 """Heartbeat intervals, retry backoff and response timeouts of the client.
 
 These rules bound the load on a pool. The functions are pure: times and random values (`chance`) are
-passed in. The rules prevent three kinds of overload:
+passed in. The rules prevent four kinds of overload:
 
 *Synchronized clients (thundering herd).* Heartbeats are sent up to a tenth of the interval early,
 and the first heartbeat after a checkout or a failover up to half of the interval early. Every retry
@@ -23,6 +23,13 @@ each timeout, as in TCP (RFC 6298). When no server responds, a client therefore 
 its usual number of requests. Without this rule, a pool at two thirds of its capacity that stalls
 for ttl/4 would receive more requests than it can handle, and all seats would be lost.
 
+*Abandoned handshakes (congestion collapse).* When a server fails, its clients reconnect over one
+heartbeat interval and queue for their TLS handshakes, first at the leader. A client that is kept
+waiting also connects to the next server, and eventually gives up. If all clients waited equally
+long, a busy server would always be serving the client that is about to give up, and two busy
+servers would serve the same clients in the same order. Each client therefore extends both timeouts
+by its own random factor.
+
 Behind a load balancer, every request may reach the same stopped server again. The timeout is then
 at most a quarter of the checkout's remaining time, which allows about ten requests before it ends.
 """
@@ -36,6 +43,7 @@ RETRY_GROWTH = 1.5
 MAX_RETRY_S = 6.0
 FIRST_TRY_SERVERS = 3
 MIN_PENDING_S = 0.25
+CONNECT_JITTER = 1 / 3
 
 QUICK_S, MIN_WAIT_S = 1.0, 0.25
 TIMES_SLOWEST = 3.0
@@ -67,6 +75,11 @@ def pending_retry_delay(told_s: float, ttl_s: float, chance: float) -> float:
     `told_s`, the delay that the server suggested.
     """
     return min(max(told_s * (0.5 + 0.5 * chance), MIN_PENDING_S), ttl_s / 4)
+
+
+def connect_timeout_factor(chance: float) -> float:
+    """Return the factor by which one client extends the connection timeouts of its heartbeats."""
+    return 1.0 + CONNECT_JITTER * chance
 
 
 def load_balancer_timeout_s(ttl_s: float, remaining_s: float) -> float:

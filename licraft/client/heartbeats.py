@@ -28,6 +28,7 @@ from licraft.client.heartbeat_timing import (
     FIRST_RETRY_S,
     HEARTBEAT_EARLY,
     AdaptiveTimeout,
+    connect_timeout_factor,
     heartbeat_delay,
     load_balancer_timeout_s,
     max_servers_per_attempt,
@@ -35,7 +36,7 @@ from licraft.client.heartbeat_timing import (
     pending_retry_delay,
     retry_delay,
 )
-from licraft.client.hedging import HedgedSender, Send, ServerWalk
+from licraft.client.hedging import HEDGE_S, HedgedSender, Send, ServerWalk
 from licraft.client.proof import LicenseProofVerifier, summarize_checkouts
 from licraft.client.seats import MAX_TTL_S, HeldCheckout
 from licraft.client.servers import ServerSelector
@@ -134,6 +135,7 @@ class _RenewalAttempt(Struct):
     result yet, and `pended` those whose result was `pending` (retry later). `told_s` is the longest
     retry delay that an overloaded server requested. `confirm` holds the confirmations that were
     requested through a load balancer: later heartbeats repeat them, in case they get lost.
+    `slow_until` is the end of an interrupted wait for slow servers.
     """
 
     clock: Clock
@@ -145,6 +147,8 @@ class _RenewalAttempt(Struct):
     passed_over: set[str] = set()
     gates: list[SingleServerLatch] = []
     told_s: float = 0.0
+    slow_until: float | None = None
+    connect_retries: int = 0
     confirm: dict[str, int] = {}
 
     def drop_ended_checkouts(self) -> list[HeartbeatSchedule]:
@@ -174,6 +178,10 @@ class _RenewalAttempt(Struct):
         """
         return url in self.passed_over or any(gate.owner == url for gate in self.gates)
 
+    def unreached_servers(self) -> set[str]:
+        """Return the servers that were tried, but have accepted no connection in this attempt."""
+        return self.passed_over - {gate.owner for gate in self.gates}
+
     def remaining_s(self) -> float:
         """Return the seconds until the first checkout that still awaits renewal expires."""
         if not self.waiting:
@@ -199,7 +207,8 @@ class HeartbeatSender:
         self._proofs = proofs
         self._transport = transport
         self._routes = routes
-        self._contact = HedgedSender(transport, routes, clock)
+        self._connect_factor = connect_timeout_factor(chance())
+        self._contact = HedgedSender(transport, routes, clock, HEDGE_S * self._connect_factor)
         self._timeouts = AdaptiveTimeout()
         self._clock = clock
         self._client_id = client_id
@@ -214,17 +223,18 @@ class HeartbeatSender:
         failures = min(renewal.failures for renewal in batch)
         ttl_s = min(renewal.hold.ttl_s for renewal in batch)
 
-        def walk() -> ServerWalk:
+        def walk(only: set[str]) -> ServerWalk:
             urls = self._routes.iter_servers(
                 self._clock, home, trust_home=not failures, suspect_s=ttl_s
             )
             first_end = min(renewal.hold.valid_until for renewal in batch)
             hurry = first_end - self._clock() < LAST_PART * ttl_s
+            urls = (url for url in urls if not only or url in only)
             return self._contact.start_walk(
                 url for url in urls if hurry or url == home or not self._routes.is_draining(url)
             )
 
-        attempt = _RenewalAttempt(self._clock, home, walk(), dict.fromkeys(batch), ttl_s)
+        attempt = _RenewalAttempt(self._clock, home, walk(set()), dict.fromkeys(batch), ttl_s)
         asking: list[asyncio.Task[_HeartbeatOutcome]] = []
         tries, servers = 0, max_servers_per_attempt(failures)
         try:
@@ -241,8 +251,7 @@ class HeartbeatSender:
                 if said is _HeartbeatOutcome.NOBODY and asking:
                     # Every server has been tried. Give slow ones time to respond before the next
                     # round.
-                    await self._wait_for_slow_servers(attempt, asking)
-                    attempt.walk = walk()
+                    attempt.walk = walk(await self._wait_for_slow_servers(attempt, asking))
                 elif said is _HeartbeatOutcome.NOBODY or (said and tries >= servers):
                     break
             for renewal in attempt.waiting:
@@ -303,18 +312,34 @@ class HeartbeatSender:
 
     async def _wait_for_slow_servers(
         self, attempt: _RenewalAttempt, asking: list[asyncio.Task[_HeartbeatOutcome]]
-    ) -> None:
+    ) -> set[str]:
         """Wait a little longer for the servers that have not responded to a heartbeat yet.
 
         The wait never exceeds half of the time until the checkouts expire. That leaves time to
         resend the heartbeat, which is necessary if a server restarted and lost the request.
+
+        Servers that accepted no connection may only have been busy, so the wait is interrupted to
+        retry them, with backoff. In that case they are returned, and otherwise an empty set.
         """
         remaining_s = attempt.remaining_s()
         wait_s = min(self._timeouts.failover_timeout_s(attempt.ttl_s, remaining_s), remaining_s / 2)
         if not self._routes.is_direct(attempt.home):
             wait_s = min(wait_s, load_balancer_timeout_s(attempt.ttl_s, remaining_s))
-        if not await wait_for_any_task(asking, wait_s):
+        left_s = wait_s if attempt.slow_until is None else attempt.slow_until - self._clock()
+        attempt.slow_until = None
+        unreached = attempt.unreached_servers() if self._routes.is_direct(attempt.home) else set()
+        if unreached:
+            attempt.connect_retries += 1
+            pause_s = retry_delay(attempt.connect_retries, attempt.ttl_s, self._chance())
+            if pause_s < left_s:
+                until = self._clock() + left_s
+                if await wait_for_any_task(asking, pause_s):
+                    return set()
+                attempt.slow_until = until
+                return unreached
+        if not await wait_for_any_task(asking, max(0.0, left_s)):
             self._handle_heartbeat_timeout(attempt, wait_s)
+        return set()
 
     def _handle_heartbeat_timeout(self, attempt: _RenewalAttempt, waited_s: float) -> None:
         """Record that a heartbeat timed out, and suspend the checkouts that await renewal.
@@ -401,6 +426,7 @@ class HeartbeatSender:
             idle=heartbeat.idle_times_s,
         )
         content = msgspec.json.encode(request)
+        connect_s = min(attempt.ttl_s / 6, self._transport.connect_timeout_s) * self._connect_factor
 
         def send(
             url: str, gate: SingleServerLatch
@@ -411,7 +437,7 @@ class HeartbeatSender:
                 "/v1/heartbeats",
                 content,
                 read_timeout_s=max(attempt.remaining_s(), LEAST_WAIT_S),
-                connect_timeout_s=min(attempt.ttl_s / 6, self._transport.connect_timeout_s),
+                connect_timeout_s=connect_s,
                 repeat=True,
                 gate=gate,
             )

@@ -102,7 +102,10 @@ class HedgedSender:
     It hedges connections: if one server is slow to accept, it also connects to the next.
     """
 
-    def __init__(self, transport: Transport, routes: ServerSelector, clock: Clock) -> None:
+    def __init__(
+        self, transport: Transport, routes: ServerSelector, clock: Clock, hedge_s: float = HEDGE_S
+    ) -> None:
+        self._hedge_s = hedge_s
         self._transport = transport
         self._routes = routes
         self._clock = clock
@@ -130,13 +133,13 @@ class HedgedSender:
                 if not racing:
                     return HedgedResult(None, self._record_unreachable(passed))
                 news: list[asyncio.Future[Any]] = [gate.entered, *racing.values()]
-                await wait_for_any_task(news, HEDGE_S if more else None)
+                await wait_for_any_task(news, self._hedge_s if more else None)
                 for url, task in list(racing.items()):
                     if url != gate.owner and task.done():
                         passed.append(_assert_no_response(task.result()))
                         del racing[url]
             outcome = await self._wait_while_host_alive(racing[gate.owner], gate.owner)
-            detail = f"no connection within {HEDGE_S:g} s"
+            detail = f"no connection within {self._hedge_s:.2g} s"
             slower = tuple(url for url in racing if url != gate.owner)
             passed += [NoResponse(url, 0.0, detail, may_have_arrived=False) for url in slower]
             return HedgedResult(outcome, self._record_unreachable(passed), slower)

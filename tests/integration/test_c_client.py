@@ -173,6 +173,20 @@ def test_failover_to_a_discovered_server_when_the_configured_one_is_down(pool, b
     assert program.do("valid 0").startswith("valid 1")
 
 
+def test_failover_passes_over_a_server_that_accepts_no_connection(pool, begin):
+    """Waiting for beta would take a quarter of the TTL. A slow response is still waited for."""
+    pool.ttl = 120
+    alpha, beta, gamma = pool.members
+    alpha.plan(GRANT, Reply(201, lambda body: alpha.authorization(body) | {"heartbeat": 6}))
+    gamma.plan(BEAT, Reply(200, moved("adopted", "gamma", 6.0).body, after_s=1.5))
+    program = begin()
+    assert program.do("checkout 0 cad") == "checkout 0"
+    beta.vanish()
+    alpha.stop()
+    eventually(lambda: len(gamma.calls(BEAT)) > 1)
+    assert gamma.calls(BEAT)[1]["tokens"][0].endswith("|gamma|2")
+
+
 @pytest.mark.parametrize("lost", ["", "checkin"])
 def test_lost_seat_is_reported_once(pool, begin, lost):
     pool.ttl = 1.5

@@ -23,6 +23,19 @@ static double heartbeat_timeout(struct client *client, struct seat **batch, int 
     return min_of(max_of(2 * home_s, ttl / 4), max_of(ttl / 8 + 0.5, left * 3 / 4));
 }
 
+/* Return how long a failover waits for a connection to `server`, or 0 for the whole heartbeat
+   timeout. The clients of a failed server all try the leader first, and this timeout passes those
+   that it has no time for on to the next server. It grows with each failure, for slow networks. */
+static double connect_timeout(struct client *client, const struct seat *seat,
+                              const struct server *server) {
+    lock();
+    double timeout_s = max_of(1, 3 * client->slowest_s) * (1 + seat->failures);
+    timeout_s *= 1 + random_fraction(client) / 3;
+    if (server == seat->home || server->listed != 1) timeout_s = 0;
+    unlock();
+    return timeout_s;
+}
+
 /* Schedule a retry, with backoff, for a seat that was not renewed. */
 static void schedule_retry(struct client *client, struct seat *seat) {
     double delay = 0.75;
@@ -266,7 +279,9 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
     if (!client->proves || make_proof_nonce(client, nonce))
         asked = build_heartbeat_body(client, server, batch, count, nonce, &body);
     if (asked) {
+        session->connect_s = connect_timeout(client, batch[0], server);
         call_server(session, server, "/v1/heartbeats", body.data, timeout_s, -1, &response);
+        session->connect_s = 0;
         reachable = response.status || response.took_s >= timeout_s;
         good = classify_response(client, server, &response, "results", NULL) == DONE;
         if (walk) plan_repeat(walk, server, &response);

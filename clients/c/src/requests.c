@@ -8,6 +8,7 @@ struct session {
     int yields;         /* cancel when a seat is due for renewal */
     uintptr_t claim;    /* cancel when this claim ends; 0 for none */
     double until;       /* if nonzero, a deadline that overrides the other ways to cancel */
+    double connect_s;   /* if nonzero, the timeout for a connection and its TLS handshake */
     struct sigpipe_guard sigpipe_guard;
     /* Called repeatedly while a request waits in a server's queue. */
     void (*on_poll)(struct session *, struct server *);
@@ -151,12 +152,17 @@ static void call_server(struct session *session, struct server *server, const ch
     int balancer = may_be_balancer(server), checks_queue = 0, missed = 0;
     double overdue_s = balancer ? clamp(1.5, 4 * timeout_s, RESPONSE_S) : RESPONSE_S;
     double now = clock_s(), probe_at = now + timeout_s, overdue_at = now + wait_s + overdue_s;
+    double connect_by = now + session->connect_s;
     memset(response, 0, sizeof *response);
     response->sent_at = now;
     int begun = request_begin(session, &request, server, path, body, ca_check.needs_certificate);
     while (begun && !request.done && !is_canceled(session)) {
         now = clock_s();
         if (response->alive && balancer && now > overdue_at) break;
+        if (session->connect_s > 0 && !has_arrived(&request)) {
+            if (is_looking_up(&request)) connect_by = now + session->connect_s;
+            if (now > connect_by) break;
+        }
         if (now >= probe_at) {
             /* A check of the queue may itself have reached a hung server, so it gets two tries. */
             if (wait_s < 0 || now > overdue_at || (probe.call && (!checks_queue || missed++)))

@@ -9,7 +9,7 @@ peer, and adopt checkouts of a down peer in two steps.
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -18,6 +18,7 @@ import msgspec
 import pytest
 
 from licraft.client import held_seats
+from licraft.client.connecting import TLS_TIMEOUT_FACTOR
 from licraft.client.held_seats import CheckoutManager
 from licraft.client.seats import HeldCheckout
 from licraft.client.servers import ServerSelector
@@ -40,12 +41,50 @@ Body = HeartbeatAnswer | Problem
 
 
 @dataclass
+class AcceptQueue:
+    """The new TLS connections of a server, which it handles in order of arrival.
+
+    Each takes `takes_s` of its time, or `abandoned_s` if the client has left. The kernel drops SYN
+    packets while `backlog` connections are waiting.
+    """
+
+    takes_s: float
+    abandoned_s: float
+    backlog: int
+    _waiting: deque[asyncio.Future[None]] = field(default_factory=deque)
+
+    async def connect(self, connect_s: float, handshake_s: float):
+        """Wait for the connection and its handshake. Raise TimeoutError if either is late."""
+        loop, pause_s = asyncio.get_running_loop(), 1.0
+        async with asyncio.timeout(connect_s + handshake_s):
+            async with asyncio.timeout(connect_s):
+                while len(self._waiting) >= self.backlog:
+                    await asyncio.sleep(pause_s)  # until the SYN is retransmitted
+                    pause_s *= 2
+            self._waiting.append(done := loop.create_future())
+            if len(self._waiting) == 1:
+                self._start_next()
+            await done
+
+    def _start_next(self):
+        takes_s = self.abandoned_s if self._waiting[0].cancelled() else self.takes_s
+        asyncio.get_running_loop().call_later(takes_s, self._finish_first)
+
+    def _finish_first(self):
+        done = self._waiting.popleft()
+        if not done.cancelled():
+            done.set_result(None)
+        if self._waiting:
+            self._start_next()
+
+
+@dataclass
 class Server:
     """A fake server with its state and a timed log of its requests.
 
     `state` is up, refuses (not running), gone (no network), stopped (SIGSTOP) or recovers (renews,
     but hands nothing over). `takes_s` is the processing time of one request. `says` overrides the
-    normal response.
+    normal response. Without an `accept_queue`, new connections cost nothing.
     """
 
     name: str
@@ -53,6 +92,7 @@ class Server:
     state: str = "up"
     says: Body | None = None
     takes_s: float = 0.0
+    accept_queue: AcceptQueue | None = None
     asked_s: list[float] = field(default_factory=list)
     busy_until_s: float = 0.0
     stalled_until_s: float = 0.0
@@ -217,6 +257,13 @@ class Wire:
         if server.state == "gone" and url not in self._kept_alive:
             await asyncio.sleep(connect_timeout_s)
             return NoResponse(url, sent_at, "cannot connect", may_have_arrived=False)
+        if server.accept_queue is not None and url not in self._kept_alive:
+            try:
+                await server.accept_queue.connect(
+                    connect_timeout_s, TLS_TIMEOUT_FACTOR * connect_timeout_s
+                )
+            except TimeoutError:
+                return NoResponse(url, sent_at, "no handshake", may_have_arrived=False)
         await asyncio.sleep(ROUND_TRIP_S)
         if not gate.try_claim(url):
             return NoResponse(url, sent_at, "another one was sooner", may_have_arrived=False)

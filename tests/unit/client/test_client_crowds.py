@@ -4,10 +4,11 @@ Each client is a real `Keeper` in virtual time (`client_world`). `pytest -s` sho
 """
 
 import asyncio
+import random
 from itertools import pairwise
 
 import pytest
-from client_world import Server, World, play
+from client_world import AcceptQueue, Server, World, play
 
 from licraft.client.seats import HeldCheckout
 from licraft.schema.problems import Problem
@@ -59,6 +60,27 @@ def test_clients_of_a_dead_server_fail_over_gradually(how, clients):
         assert sum(counts) < 4 * clients
 
     assert play(course, ttl_s=TTL_S, lease_s=LEASE_S).held == clients
+
+
+@pytest.mark.parametrize("start_s", [TTL_S / 3, 0.0], ids=["steady", "mass start"])
+def test_busy_survivors_do_not_spend_their_time_on_abandoned_handshakes(start_s):
+    """Each survivor would need 50 s for all handshakes, and its backlog outlasts the timeout."""
+    clients, takes_s = 500, 0.1
+
+    async def course(world: World):
+        random.seed(1)
+        for _ in range(clients):
+            world.client(world.alpha)
+            await asyncio.sleep(start_s / clients)
+        for server in (world.beta, world.gamma):
+            server.accept_queue = AcceptQueue(takes_s, takes_s / 8, backlog=60)
+        world.alpha.state = "refuses"
+        world.call_down(world.alpha)
+        while any(hold.server == "alpha" and hold.remaining_s() for hold in world.holds):
+            await asyncio.sleep(1.0)
+        assert sum(hold.server == "alpha" for hold in world.holds) == 0
+
+    play(course, ttl_s=TTL_S, lease_s=LEASE_S)
 
 
 def test_pool_is_not_overloaded_after_an_outage():

@@ -294,6 +294,23 @@ def test_a_server_that_is_back_is_found_while_all_others_are_silent():
     play(course)
 
 
+def test_busy_survivors_are_retried_while_the_own_server_is_silent():
+    """The other servers accept no connection for a few seconds, as with a full backlog."""
+
+    async def course(world: World):
+        (hold,) = world.client(world.alpha)
+        world.alpha.stop()
+        world.call_down(world.alpha)
+        world.beta.state = world.gamma.state = "gone"
+        await next_heartbeat(world, world.alpha)
+        await asyncio.sleep(4.0)
+        world.beta.state = world.gamma.state = "up"
+        await until(world, lambda: hold.server != "alpha", 4.0)
+        assert len(world.alpha.asked_s) == 1
+
+    play(course)
+
+
 def test_server_that_dropped_a_request_is_retried_in_time():
     """No server answers the first requests; then all work again."""
 
