@@ -47,8 +47,11 @@ from licraft.util.value_parsing import parse_pool_url
 
 log = logging.getLogger(__name__)
 
-_BACKLOG = 65_535
-"""In a failover, thousands of clients connect at once. Linux caps this at `net.core.somaxconn`."""
+_BACKLOG = 2048
+"""No more TLS handshakes may queue up than a server can complete in the 4 s that clients wait.
+
+Otherwise it reaches each client of an earlier release just as that client gives up.
+"""
 _LISTENERS_PER_SOCKET = 4
 """uvloop accepts one connection per listener in each event-loop iteration, and iterations are long
 when many connections are busy. Several listeners per socket speed up accepting.
