@@ -23,6 +23,9 @@ def client_address(
     peer: str, headers: Iterable[tuple[bytes, bytes]], trusted: Sequence[Network]
 ) -> str:
     """Return the client's address. `peer` is the remote address of the TCP connection."""
+    ipv4 = peer.removeprefix("::ffff:")
+    if not trusted and "." in ipv4 and ":" not in ipv4:
+        return ipv4  # Parsing it would be a noticeable part of a new connection's cost.
     address = _parse_address(peer)
     if address is None:
         return peer

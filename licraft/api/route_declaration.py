@@ -38,7 +38,7 @@ class Parameter:
     example: str
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)  # The router compares routes for each request.
 class Route:
     """The declaration of one API route: method, path, access level, handler and responses."""
 
@@ -86,7 +86,7 @@ class Route:
         return MAX_LICENSE_BYTES if self.request is str else MAX_BODY_BYTES
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, eq=False)
 class RouteWithBody(Route, Generic[_Body]):
     """A route with a request body. The type checker matches the handler against `request`."""
 

@@ -10,12 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import socket
 import ssl
 from collections import deque
-from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import Any, Final, cast
 
 log = logging.getLogger(__name__)
@@ -26,8 +23,6 @@ _RECORD_BYTES: Final = 16 * 1024
 A `MemoryBIO` never shrinks, so larger messages pass through it in pieces of this size.
 """
 _MAX_STEPS_PER_ITERATION: Final = 16
-_TCP_ESTABLISHED: Final = b"\x01"
-"""The first byte of Linux's `struct tcp_info` while neither side has closed the connection."""
 
 
 class Handshakes:
@@ -35,13 +30,16 @@ class Handshakes:
 
     Each event-loop iteration runs a limited number of handshake steps. This lets the server renew
     its lease and send Raft heartbeats even while thousands of clients connect at once.
+
+    A step also waits until the loop has polled its connection once more. A client that has given up
+    on a busy server is then noticed before the key exchange is computed for it.
     """
 
     def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
         self._deadlines: dict[TlsTransport, float] = {}
-        self._deferred: deque[Callable[[], None]] = deque()
-        self._steps_this_iteration = 0
+        self._queue: deque[TlsTransport] = deque()
+        self._polled = 0  # How many of the queued connections the loop has polled since.
 
     def add(self, transport: TlsTransport) -> None:
         """Start the timeout of a new connection's handshake."""
@@ -56,23 +54,20 @@ class Handshakes:
         for transport in [t for t, deadline in self._deadlines.items() if deadline < now]:
             transport.abort()
 
-    def should_defer_step(self) -> bool:
-        """Count a handshake step, and return whether it must wait for a later iteration."""
-        if not self._steps_this_iteration:
-            asyncio.get_running_loop().call_soon(self._run_deferred_steps)
-        self._steps_this_iteration += 1
-        return self._steps_this_iteration > _MAX_STEPS_PER_ITERATION
+    def schedule_step(self, transport: TlsTransport) -> None:
+        """Call the transport's `continue_handshake` in a later iteration."""
+        if not self._queue:
+            asyncio.get_running_loop().call_soon(self._run_steps)
+        self._queue.append(transport)
 
-    def defer(self, step: Callable[[], None]) -> None:
-        """Queue a step for which `should_defer_step` has returned true."""
-        self._deferred.append(step)
-
-    def _run_deferred_steps(self) -> None:
-        self._steps_this_iteration = len(self._deferred)
-        if self._deferred:
-            asyncio.get_running_loop().call_soon(self._run_deferred_steps)
-        for _ in range(min(self._steps_this_iteration, _MAX_STEPS_PER_ITERATION)):
-            self._deferred.popleft()()
+    def _run_steps(self) -> None:
+        try:
+            for _ in range(min(self._polled, _MAX_STEPS_PER_ITERATION)):
+                self._queue.popleft().continue_handshake()
+        finally:
+            self._polled = len(self._queue)
+            if self._queue:
+                asyncio.get_running_loop().call_soon(self._run_steps)
 
 
 class TlsTransport:
@@ -87,6 +82,7 @@ class TlsTransport:
         "_has_started",
         "_incoming",
         "_is_open",
+        "_is_scheduled",
         "_outgoing",
         "_protocol",
         "_tcp",
@@ -103,7 +99,8 @@ class TlsTransport:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
-        self._has_started = False
+        self._is_scheduled = False  # Whether a handshake step is queued.
+        self._has_started = False  # Whether a handshake step has run.
         self._is_open = False  # True from the end of the handshake until the connection closes.
 
     # Callbacks of the TCP transport
@@ -126,14 +123,18 @@ class TlsTransport:
         """Continue the handshake, or pass the decrypted data to the protocol."""
         if self._is_open:
             self._decrypt(data)
-        elif self._handshakes.should_defer_step():
+            return
+        self._incoming.write(data)
+        if self._incoming.pending > _RECORD_BYTES:
             self._tcp.pause_reading()
-            self._handshakes.defer(partial(self._run_deferred_step, data))
-        else:
-            self._continue_handshake(data)
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._handshakes.schedule_step(self)
 
     def eof_received(self) -> bool:
         """Close the connection, because it cannot stay half open."""
+        if self._has_started:
+            self.continue_handshake()  # A request, such as a checkin, may follow the last step.
         self._protocol.eof_received()
         self.close()
         return False
@@ -148,18 +149,13 @@ class TlsTransport:
 
     # Receiving
 
-    def _run_deferred_step(self, data: bytes) -> None:
-        if not self._tcp.is_closing():
-            self._tcp.resume_reading()
-            self._continue_handshake(data)
-
-    def _continue_handshake(self, data: bytes) -> None:
-        if not self._has_started and self._has_client_left():
-            # It has given up on this busy server, so the key exchange would be wasted.
-            self._tcp.abort()
+    def continue_handshake(self) -> None:
+        """Run the handshake step that is scheduled, if there still is one."""
+        if not self._is_scheduled or self._tcp.is_closing():
             return
+        self._is_scheduled = False
         self._has_started = True
-        self._incoming.write(data)
+        self._tcp.resume_reading()
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
@@ -171,12 +167,7 @@ class TlsTransport:
         self._is_open = True
         self._handshakes.discard(self)
         self._send_records()
-        if self._incoming.pending:
-            self._decrypt(self._incoming.read())
-
-    def _has_client_left(self) -> bool:
-        wire: socket.socket = self._tcp.get_extra_info("socket")
-        return wire.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1) != _TCP_ESTABLISHED
+        self._decrypt(b"")
 
     def _decrypt(self, data: bytes) -> None:
         """Pass all complete records to the protocol. OpenSSL keeps an incomplete one."""
