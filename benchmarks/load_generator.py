@@ -183,7 +183,7 @@ def build_go_program(name: str) -> Path:
     if shutil.which("go") is None:
         sys.exit("Go is needed for the clients (Debian: apt-get install golang-go)")
     program, source = Path("build", name).resolve(), Path(__file__).resolve().parent / name
-    with (source / "go.mod").open() as lock:
+    with (source / "main.go").open() as lock:  # Not go.mod, which `go build` locks itself.
         # Parallel tests must not rewrite the program while one of them starts it.
         fcntl.flock(lock, fcntl.LOCK_EX)
         subprocess.run(["go", "build", "-o", str(program), "."], cwd=source, check=True)
