@@ -112,6 +112,12 @@ class QuotaDemand:
     terms: TermsDemand | None = None
     """Set if the seats are counted under the terms of their license code."""
 
+    @property
+    def has_only_limits(self) -> bool:
+        """Whether every counter has an active limit, and no other kind of quota applies."""
+        is_for_license = self.version is not None or self.proofs is not None or self.terms
+        return not is_for_license and 0 < len(self.keys) == len(dict(self.limits))
+
 
 @dataclass(frozen=True)
 class PolicyIssue:
@@ -314,6 +320,14 @@ class Policy:
             own = next((at for at, rule in enumerate(reserving) if rule.matches(person)), -1)
             keys[reserved[own][0]] = None
         return QuotaDemand(tuple(keys), tuple(limits), reserved) if keys else None
+
+    def can_recount_limits(self, feature: str) -> bool:
+        """Return whether every existing checkout of a feature can be matched to its limits."""
+        unknown = _UNRECORDED_KINDS | _WITHOUT_UNRECORDED
+        return all(
+            unknown.isdisjoint(rule.subjects.kinds | rule.exempt.kinds)
+            for rule in self.index_by_feature("limit").rules_for(feature)
+        )
 
     def update_quota_keys(
         self, feature: str, person: PolicyClient, keys: tuple[str, ...]

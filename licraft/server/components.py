@@ -139,6 +139,9 @@ class ClientComponents:
         self.access_rules = rules = PolicyEvaluator(replicated)
         context.peers.register(POLICY_RPC, lambda _, text: rules.preload_from_peer(text))
         self.quotas = quotas = QuotaClaimer(context, grants, rules, responses, proof_signer, codes)
+        # A checkout that a share covers needs its own quota claim before it moves.
+        grants.before_handover = quotas.claim_before_handover
+        moves.before_adoption = quotas.claim_before_adoption
         self.seat_modes = seat_modes = SeatModes(context, grants, rules, license_manager, codes)
         self.admission = admission = AdmissionController(
             replicated,
@@ -151,7 +154,7 @@ class ClientComponents:
             license_manager,
             codes,
         )
-        checkins = CheckinProcessor(context, grants, seats.ledger_sync, seat_modes)
+        checkins = CheckinProcessor(context, grants, seats.ledger_sync, seat_modes, quotas)
         remote = RemoteSeatBroker(context, lease, grants, moves, responses, seat_modes, checkins)
         self.acquirer = acquirer = SeatAcquirer(
             context,
@@ -210,6 +213,7 @@ class ClientComponents:
             seat_modes,
             heartbeat_checkin.checkin,
             retries,
+            quotas.shares,
         )
         self.multi_feature = MultiFeatureHandler(
             checkouts, grants, admission, responses, proofs, retries

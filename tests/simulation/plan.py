@@ -95,7 +95,7 @@ class Plan:
     server or a real client takes `look_s`, so that time passes while they work. Unless a server
     `forwards` heartbeats, it takes over every checkout whose heartbeat reaches it, which tests the
     rules for moves much more often. With `balanced`, checkouts go to any server, and are repeated
-    with the same ID as marked retries.
+    with the same ID as marked retries. With `shares`, servers keep shares of limits as if busy.
     """
 
     seed: int
@@ -139,6 +139,7 @@ class Plan:
     forwards: bool = False
     balanced: bool = False
     limit: int = 0
+    shares: bool = False
 
 
 def plan(seed: int, **changes: Any) -> Plan:

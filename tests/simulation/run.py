@@ -262,6 +262,8 @@ def run_plan(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         with scratch() as folder, chdir(folder), seeded(chosen.seed), ExitStack() as release:
             if not chosen.forwards:
                 release.enter_context(heartbeats_not_forwarded())
+            if chosen.shares:
+                release.enter_context(patch("licraft.server.checkout.quota_shares.BUSY_PER_S", 0))
             if chosen.upgrades:
                 release.enter_context(next_release())
             else:

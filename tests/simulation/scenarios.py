@@ -115,6 +115,27 @@ def moving(rng: random.Random) -> Changes:
     return {**MOVING, "replays": 0.3, "forwards": False, "duration_s": SHORT_S, **QUICK}
 
 
+def limited(rng: random.Random) -> Changes:
+    """Users press against their limits with short checkouts, which servers grant from shares."""
+    return {
+        **MOVING,
+        **QUICK,
+        "faults": (*MOVING["faults"], *EMPTYING["faults"]),
+        "features": {"cad": 40},
+        "clients": rng.randint(6, 12),
+        "limit": rng.choice((2, 3, 4)),
+        "shares": True,
+        "seats": 1,
+        "stays": (0.02, 0.05, 2.0),
+        "pauses_s": (0.2, 3.0),
+        "forwards": rng.random() < 0.5,
+        "revives": False,
+        "programs": 0,
+        "orders_s": 0.0,
+        "duration_s": SHORT_S / 2,
+    }
+
+
 def balanced(rng: random.Random) -> Changes:
     """A load balancer sends each request to any server, while servers come and go."""
     return {
@@ -252,7 +273,7 @@ def usual(rng: random.Random) -> Changes:
 _MADE = (usual, office, night, bursts, trickle, full, unruly, moving, emptying, limping)
 _MADE_TOO = (stormy, governed, replacing, upgrading, expiring, sleeping, batches, ruled, scripted)
 SCENARIOS: Mapping[str, Callable[[random.Random], Changes]] = {
-    made.__name__: made for made in (*_MADE, *_MADE_TOO, balanced)
+    made.__name__: made for made in (*_MADE, *_MADE_TOO, balanced, limited)
 }
 _OFTEN = ("usual", "usual", "night", "night", "night", "office", "trickle", "full", "limping")
 _SELDOM = ("bursts", "unruly", "moving", "emptying", "stormy")

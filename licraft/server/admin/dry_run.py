@@ -116,7 +116,7 @@ class CheckoutDryRun:
             return self._simulate_seat_reuse(request, way, seats)
         waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
         demand, refusal = way.demand, None
-        is_blocked = self._standings.check_quotas(waiter, request, way).blocker is not None
+        is_blocked = await self._is_blocked_by_quota(waiter, request, way)
         if demand is not None and is_blocked:
             refusal = self._rights.predict_denial(request, demand, way.checkout)
         if refusal is not None and refusal.code != DenialCode.NO_SEATS:
@@ -177,6 +177,15 @@ class CheckoutDryRun:
         if isinstance(holders, AuthorizationList):
             check.holders = holders.authorizations
         return check
+
+    async def _is_blocked_by_quota(
+        self, waiter: Waiter, request: CheckoutRequest, plan: GrantPlan
+    ) -> bool:
+        """Return whether a quota blocks a request, after recalling shares as a checkout would."""
+        if self._standings.check_quotas(waiter, request, plan).blocker is None:
+            return False
+        await self._rights.shares.recall(self._rights.shares.shared_counters(plan.demand))
+        return self._standings.check_quotas(waiter, request, plan).blocker is not None
 
     def _simulate_seat_reuse(
         self, request: CheckoutRequest, way: GrantPlan, seats: FeatureSeats

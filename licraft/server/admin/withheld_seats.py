@@ -8,6 +8,7 @@ from licraft.core.allocation_table import FeatureSeats
 from licraft.core.pool_held_seats import HoldPurpose, count_idle_held_seats
 from licraft.schema.policies import RuleList, RuleView
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.quota_shares import share_counter
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.util.memoization import memoize_by
 
@@ -52,6 +53,6 @@ class IdleReservedSeatCounter:
             key = f"{seats.feature}/line {rule.line}"
             together = rule.verb == "limit" and not (rule.each or rule.each_host)
             counted = rule.verb == "reserve" or together
-            held = counts.get(key, 0) if counted else None
+            held = counts.get(key, 0) - counts.get(share_counter(key), 0) if counted else None
             views.append(RuleView(rule.line, str(rule), rule.people, held, idle.get(key, 0)))
         return RuleList(policy.number, views, len(found))

@@ -215,6 +215,8 @@ class SeatAcquirer:
         if isinstance(plans, tuple):
             condition = None if is_over else self.evaluator.evaluate(attempt)
             return plans if condition is None else await self._wait_then_grant(attempt, condition)
+        if not attempt.has_recalled_shares and await self._recall_blocking_shares(attempt, plans):
+            return None
         for request, plan in plans if is_over else ():
             if (done := await self._check_quotas_at_deadline(attempt, request, plan)) is not True:
                 return (request, done) if isinstance(done, Problem) else None
@@ -296,6 +298,8 @@ class SeatAcquirer:
             # The client's previous request timed out, but the client is still waiting.
             queue.denied = max(0, queue.denied - 1)
         attempt.has_waited = True
+        if waits:
+            attempt.has_recalled_shares = False
         decision = waiter.decision
         self._grants.serve_queue(queue)
         self._borrower.borrow_if_needed(queue, acquire_request.reason)
@@ -331,6 +335,19 @@ class SeatAcquirer:
             attempt.set_aside(needed)
 
     # -- quotas -----------------------------------------------------------------------------
+
+    async def _recall_blocking_shares(self, attempt: AcquireAttempt, plans: GrantPlans) -> bool:
+        """Recall the shares of any limit that blocks a request; return whether there were any."""
+        keys: list[str] = []
+        for request, plan in plans:
+            shared = self._claimer.shares.shared_counters(plan.demand)
+            if shared and self.evaluator.check_quotas(attempt.waiter, request, plan).blocker:
+                keys += shared
+        if keys:
+            attempt.has_recalled_shares = True
+            self._waiting.pause_waiting(attempt.waiter)
+            await self._claimer.shares.recall(keys)
+        return bool(keys)
 
     async def _check_quotas_at_deadline(
         self, attempt: AcquireAttempt, request: CheckoutRequest, plan: GrantPlan
@@ -418,7 +435,10 @@ class SeatAcquirer:
             ids = [id] if plan.checkout is None else [id, plan.checkout.id]
             attempt.pinned_claim_ids += ids
             self._claimer.pin_claims(ids)
-            effect = await self._claimer.commit_claim(request, plan.demand, plan.checkout)
+            may_share = plan.share_demand(attempt.acquire_request.options) is not None
+            effect = await self._claimer.commit_claim(
+                request, plan.demand, plan.checkout, may_share=may_share
+            )
         if isinstance(effect, Problem):
             return effect
         if effect is CommandEffect.DONE:

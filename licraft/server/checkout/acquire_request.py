@@ -89,6 +89,8 @@ class AcquireAttempt:
         """Created when a retry withdraws this attempt, and set when the attempt has ended."""
         self.was_rejected = False
         """Whether the state machine has rejected a quota claim for this request."""
+        self.has_recalled_shares = False
+        """Whether the request has recalled shares of its limits since it last waited."""
         self.is_final_check = False
         """Whether the request is about to be denied, and is only checking that the reason still
         applies.

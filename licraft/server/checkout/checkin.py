@@ -15,6 +15,7 @@ from licraft.core.ledger import LedgerCheckout
 from licraft.core.pool_held_seats import is_step_checkout
 from licraft.core.state import PoolState
 from licraft.errors import PeerUnreachable
+from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.consensus.rpc import Rpc, msgpack_codec
 from licraft.server.context import ServerContext
@@ -53,11 +54,13 @@ class CheckinProcessor:
         grants: GrantManager,
         ledger_sync: LedgerSync,
         modes: SeatModes,
+        claimer: QuotaClaimer,
     ) -> None:
         self._context = context
         self._grants = grants
         self._ledger_sync = ledger_sync
         self._modes = modes
+        self._claimer = claimer
         context.peers.register(CHECKIN_RPC, lambda _, tokens: self._check_in_tokens_locally(tokens))
 
     @property
@@ -111,6 +114,7 @@ class CheckinProcessor:
         checkout = find_client_checkout(self._grants.ledger, fields.id, fields.client)
         if checkout is not None and self._modes.sharing.token_matches_checkout(checkout, fields):
             self.check_in(checkout, token)
+            self._claimer.release_stale_claims([checkout.id])
             return ENDED
         return MOVES if self._grants.has_moved_away(fields.id) else UNKNOWN
 

@@ -35,6 +35,7 @@ from licraft.server.checkout.id_generator import (
     strip_generated_id,
 )
 from licraft.server.checkout.license_proofs import ProofIssuer
+from licraft.server.checkout.quota_shares import QuotaShares
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.retries import RetryResolver
 from licraft.server.checkout.seat_modes import SeatModes
@@ -67,6 +68,7 @@ class CheckoutHandler:
         modes: SeatModes,
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
         retries: RetryResolver,
+        shares: QuotaShares,
     ) -> None:
         self._replicated = replicated
         self._admission = admission
@@ -79,6 +81,7 @@ class CheckoutHandler:
         self._modes = modes
         self._checkin = checkin
         self._retries = retries
+        self._quota_shares = shares
         self._ids = IdGenerator()
 
     def checkout(
@@ -128,7 +131,10 @@ class CheckoutHandler:
             return self._deny(request, term)
         plan = self._admission.admit(request, client, sent, options)
         is_fast_path = plan is FAST_PATH_PLAN
-        if is_fast_path or (isinstance(plan, GrantPlan) and self._can_grant_immediately(plan)):
+        if is_fast_path or (
+            isinstance(plan, GrantPlan)
+            and self._prepare_immediate_grant(id, request, plan, options)
+        ):
             queue = grants.queue(request.feature)
             details = (
                 ()
@@ -145,6 +151,7 @@ class CheckoutHandler:
                 return 201, self._acquirer.build_response(
                     AcquiredCheckout(request, granted, GrantKind.TAKE_UNUSED)
                 )
+            self._quota_shares.end_use(id)
         elif isinstance(plan, Problem) and not (plan.opens and request.wait):
             return self._deny(request, plan)
         request = msgspec.structs.replace(request, id=id)
@@ -168,8 +175,15 @@ class CheckoutHandler:
             return AdmissionOptions(may_share=shares, code_filter=wanted)
         return AdmissionOptions(instead_of, shares, self._token_covers_request(request, instead_of))
 
-    def _can_grant_immediately(self, plan: GrantPlan) -> bool:
-        """Return whether a request needs only unused seats and involves no other server."""
+    def _prepare_immediate_grant(
+        self, id: str, request: CheckoutRequest, plan: GrantPlan, options: AdmissionOptions
+    ) -> bool:
+        """Return whether a request needs only unused seats and involves no other server.
+
+        That includes a request with limits, if this method can assign it an idle share of them.
+        """
+        if (demand := plan.share_demand(options)) is not None:
+            return self._quota_shares.use_idle(id, request.count, demand)
         must_offer = bool(plan.share_group) and is_publishing_enabled(self._replicated.state)
         return plan.kind is GrantKind.TAKE_UNUSED and not (plan.offers or must_offer)
 

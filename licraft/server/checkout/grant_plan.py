@@ -82,6 +82,14 @@ class GrantPlan:
     freed: int = 0
     """The seats that the replaced checkout frees in the quotas of `demand`."""
 
+    def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
+        """Return `demand` if it is all that sets the request apart from a plain one.
+
+        Only such a request may use a share of a limit (see `quota_shares`).
+        """
+        is_plain = options is DEFAULT_OPTIONS and self.checkout is None and not self.groups
+        return self.demand if is_plain else None
+
 
 FAST_PATH_PLAN = GrantPlan(GrantKind.TAKE_UNUSED, needs_seats=True)
 """The plan for most requests: take unused seats, with no quota, sharing or other special

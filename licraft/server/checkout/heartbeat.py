@@ -165,7 +165,7 @@ class HeartbeatCheckinHandler:
             else:
                 unknown.append(fields.id)
         if self.state.rights.held:
-            self._claimer.release_stale_claims([id for id in released if ledger.get(id) is None])
+            self._claimer.release_stale_claims(released)
         if elsewhere:
             return self._forward_checkins(elsewhere, released, unknown)
         return 200, CheckinAnswer(released, unknown)

@@ -64,6 +64,7 @@ class PolicyEvaluator:
         self._demand_cache: dict[_CacheKey, QuotaDemand | None] = {}
         self._reserved_cache: dict[str, int] | None = None
         self._keys_cache: dict[tuple[_CacheKey, tuple[str, ...]], tuple[str, ...]] = {}
+        self._recountable_cache: dict[str, bool] = {}
         self._generation = 0
         self._ldap = LdapMembership()
         self._ldap_revision = 0
@@ -95,7 +96,7 @@ class PolicyEvaluator:
 
     def _invalidate_caches(self) -> None:
         self._denial_cache, self._demand_cache, self._reserved_cache = {}, {}, None
-        self._keys_cache = {}
+        self._keys_cache, self._recountable_cache = {}, {}
         self._generation += 1
 
     def load_if_changed(self) -> None:
@@ -259,6 +260,13 @@ class PolicyEvaluator:
                 feature, person, self._pool_time(), versions
             )
         return self._demand_cache[cache_key]
+
+    def can_recount_limits(self, feature: str) -> bool:
+        """Return whether a checkout's token is enough to find the feature's limits for it."""
+        policy = self.policy
+        if feature not in self._recountable_cache:
+            self._recountable_cache[feature] = policy.can_recount_limits(feature)
+        return self._recountable_cache[feature]
 
     def updated_quota_keys(
         self, feature: str, client: ClientInfo, keys: tuple[str, ...]

@@ -25,7 +25,7 @@ from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import CodeSelector
-from licraft.server.seats.quota_waiters import LIMIT_SEPARATOR, QuotaWaiterRegistry
+from licraft.server.seats.quota_waiters import QuotaWaiterRegistry, limit_quota_name
 from licraft.server.seats.waiters import QueueOrder
 
 _Fits = Callable[[int], bool]
@@ -123,7 +123,7 @@ class QuotaChecker:
             return
         for key, most in demand.limits:
             yield (
-                f"{key}{LIMIT_SEPARATOR}{most}",
+                limit_quota_name(key, most),
                 WaitReason.LIMIT,
                 _make_capacity_test(most - rights.counts.get(key, 0)),
             )

@@ -8,6 +8,8 @@ can cause a limit to be exceeded. A checkout needs a claim only in these cases:
 * The client needs a newer product version than the oldest licensed one.
 
 * The client needs a license proof, and the pool can give one for only some of its seats.
+
+A busy server reuses claims on limits, so that most checkouts need no commit (see `quota_shares`).
 """
 
 from __future__ import annotations
@@ -15,8 +17,9 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from typing import NamedTuple
 
@@ -24,10 +27,10 @@ from msgspec import structs
 
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
-from licraft.core.commands import EndRights, NoteRights, TakeRight
+from licraft.core.commands import Command, EndRights, NoteRights, TakeRight
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license_terms import choose_terms
-from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout
+from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState, ServerStatus
@@ -38,11 +41,14 @@ from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.quota_shares import QuotaShares, is_share_id, share_counter
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
 
 COMMIT_TIMEOUT_S = 4.0
@@ -50,6 +56,8 @@ _SCAN_BATCH_SIZE = 500
 """The number of checkouts that one tick scans."""
 _MAX_COUNTERS_PER_COMMAND = 5_000
 """A soft limit on the number of quota counters that one command refers to."""
+_RESCAN_INTERVAL_S = 0.5
+"""The least time between the starts of two scans for missing claims, after the first."""
 _NO_CLAIM = QuotaClaim((), "", 0)
 
 
@@ -89,7 +97,15 @@ class QuotaClaimer:
         """The ids whose claims are being released. A new checkout with such an id needs a new
         claim.
         """
-        self._recount_epoch = 0
+        self._unsent_releases: list[str] = []
+        self.shares = QuotaShares(context, grants, rules, self._has_checkout)
+        self._is_ledger_counted = False
+        """Whether every checkout from before the shares were last reset has its own claim. Until
+        then, one of the forgotten shares may be all that counts it.
+        """
+        self._rescans = IntervalTimer(_RESCAN_INTERVAL_S)
+        self._is_backfill_scan_finished = False
+        self._pending_share_claims: asyncio.Future[CommandOutcome] | None = None
         self._backfill_scan: Iterator[list[_MissingClaim | None]] = iter(())
         self._stale_claim_scan: Iterator[str] = iter(())
         self._pending_backfill: asyncio.Future[CommandOutcome] | None = None
@@ -125,6 +141,8 @@ class QuotaClaimer:
             demand = replace(demand or QuotaDemand(), proofs=proofs, terms=selection.demand)
         if demand is None or not claim_id:
             return demand
+        if self.shares.covers(claim_id, request.count, demand):
+            return None
         claim = self._state.rights.held.get(claim_id, _NO_CLAIM)
         has_one = self._context.name in claim.servers and claim_id not in self._releasing
         return None if has_one and _claim_satisfies_demand(claim, demand) else demand
@@ -137,7 +155,12 @@ class QuotaClaimer:
         self._pinned.update(ids)
 
     async def commit_claim(
-        self, request: CheckoutRequest, demand: QuotaDemand, old: LedgerCheckout | None
+        self,
+        request: CheckoutRequest,
+        demand: QuotaDemand,
+        old: LedgerCheckout | None,
+        *,
+        may_share: bool,
     ) -> CommandEffect | Problem:
         """Commit a quota claim, and return the effect of the command.
 
@@ -145,10 +168,21 @@ class QuotaClaimer:
         decided yet.
 
         `old` is a checkout that will end when this one is granted, so its seats count as available.
+        If `may_share` is true, the claim may be a share.
         """
+        id, shares = request.id or "", self.shares
+        if may_share and (share := shares.build_claim(id, request.feature, request.count, demand)):
+            effect = await self._commit(share)
+            if effect is CommandEffect.DONE:
+                return effect
+            shares.discard(share.id)
+            if isinstance(effect, Problem):
+                return effect
+            if share.policy != self._state.rights.policy:
+                return CommandEffect.NONE  # `demand` is from the previous policy.
         command = TakeRight(
             self._context.name,
-            request.id or "",
+            id,
             request.feature,
             request.count,
             self._state.rights.policy,
@@ -165,7 +199,10 @@ class QuotaClaimer:
                 return CommandEffect.NONE  # The limits would be computed from incomplete counts.
             limits = self._codes.limits(request.feature, demand.terms, command.instead_of)
             command = replace(command, terms=limits, sequence=self._state.license.sequence)
-        taking = self._context.proposer.submit(command)
+        return await self._commit(command)
+
+    async def _commit(self, command: TakeRight) -> CommandEffect | Problem:
+        taking = self._submit(command)
         await asyncio.wait([taking], timeout=COMMIT_TIMEOUT_S)
         if not taking.done() or taking.exception() is not None:
             return self._responses.failover_error(
@@ -183,31 +220,91 @@ class QuotaClaimer:
         self.release_stale_claims(ids)
 
     def release_stale_claims(self, ids: list[str]) -> None:
-        """Release the quota claims of those of the given checkouts that have ended."""
-        ended = tuple(id for id in ids if id not in self._releasing and self._is_claim_stale(id))
+        """Release the quota claims of those of the given checkouts that have ended.
+
+        The releases of one event loop iteration are combined into one command.
+        """
+        held = self._state.rights.held
+        for id in ids:
+            self.shares.end_use(id)
+            if id in held and id not in self._releasing and self._is_claim_stale(id):
+                if not self._unsent_releases:
+                    asyncio.get_running_loop().call_soon(self._send_releases)
+                self._unsent_releases.append(id)
+                self._releasing.add(id)
+
+    def _send_releases(self) -> None:
+        ended, self._unsent_releases = tuple(self._unsent_releases), []
         if ended:
-            self._claim_quota_for_lingering_seats(ended)
-            self._releasing.update(ended)
-            self._pending_release = self._context.proposer.submit(
-                EndRights(self._context.name, ended)
-            )
+            # Seats that are kept for their last user are claimed before the checkout is released.
+            self._claim_for_checkouts(self._grants.ledger.get(LINGERING + id) for id in ended)
+            self._pending_release = self._submit(EndRights(self._context.name, ended))
             self._pending_release.add_done_callback(
                 lambda _: self._releasing.difference_update(ended)
             )
 
-    def _claim_quota_for_lingering_seats(self, ended: Iterable[str]) -> None:
-        """Claim quota for seats that are kept for their last user after checkin.
+    def _submit(self, command: Command) -> asyncio.Future[CommandOutcome]:
+        """Submit a command after any unsent releases, so that the log has them in order."""
+        self._send_releases()
+        return self._context.proposer.submit(command)
 
-        The new claims are made before the original checkouts' claims are released.
-        """
-        lingering = (self._grants.ledger.get(LINGERING + id) for id in ended)
-        found = tuple(
+    def _claim_for_checkouts(
+        self, checkouts: Iterable[LedgerCheckout | None]
+    ) -> asyncio.Future[CommandOutcome] | None:
+        """Propose the quota claims that existing checkouts are missing, if there are any."""
+        found = [
             noted
-            for each in lingering
+            for each in checkouts
             if each and (noted := self._missing_claim_for_checkout(each))
-        )
-        if found:
-            self._context.proposer.submit(self._build_backfill_command(found, complete=False))
+        ]
+        return self._submit(self._build_backfill_command(found, complete=False)) if found else None
+
+    # -- shares -------------------------------------------------------------------------------
+
+    def claim_before_handover(self, id: str) -> None:
+        """Propose a claim for a checkout that is about to move away, if it has none of its own."""
+        if (share := self.shares.by_checkout.get(id)) is not None:
+            share.is_closed = True
+        if self._state.rights.policy and self._rules.loading is None:
+            self._claim_for_checkouts([self._grants.ledger.get(id)])
+
+    def claim_before_adoption(self, fields: TokenFields) -> Callable[[], None] | None:
+        """Propose a claim for a checkout that this server is about to adopt, if it has none.
+
+        The failed server's share stops covering it when that server returns or is reclaimed. Call
+        the result once the outcome of the adoption is known.
+        """
+        id, rights = fields.id, self._state.rights
+        if rights.held.get(id, _NO_CLAIM).keys or self._rules.loading or is_step_checkout(id):
+            return None
+        demand = self._rules.quota_demand(fields.feature, fields.client_info)
+        if demand is None or not self.shares.shared_counters(demand):
+            return None
+        self.pin_claims([id])
+        missing = _MissingClaim(id, fields.feature, fields.count, demand.keys, None)
+        self._submit(self._build_backfill_command([missing], complete=False))
+        return partial(self.unpin_claims, [id])
+
+    def _return_closed_shares(self) -> None:
+        """Release the shares that are due, after giving their checkouts claims of their own."""
+        if _is_command_in_flight(self._pending_share_claims):
+            return
+        ledger, returned, covered = self._grants.ledger, [], []
+        for share in self.shares.close_due_shares():
+            checkout = ledger.get(share.checkout) or ledger.departing.get(share.checkout)
+            if checkout is not None and self._missing_claim_for_checkout(checkout):
+                covered.append(checkout)
+            elif share.checkout not in self._pinned:
+                self.shares.discard(share.id)
+                returned.append(share.id)
+        self.release_stale_claims(returned)
+        del covered[_MAX_COUNTERS_PER_COMMAND:]
+        if (claims := self._claim_for_checkouts(covered)) is not None:
+            self._pending_share_claims = claims
+            # Some of the checkouts may end before they have their claims.
+            claims.add_done_callback(lambda _: self.release_stale_claims([c.id for c in covered]))
+
+    # -- denials ------------------------------------------------------------------------------
 
     def predict_denial(
         self, request: CheckoutRequest, demand: QuotaDemand, old: LedgerCheckout | None = None
@@ -299,6 +396,8 @@ class QuotaClaimer:
         whose = f"`{rule}` in line {rule.line} of" if rule else "the per-user or per-host limit in"
         has = f"{who} has {used} {'seat' if used == 1 else 'seats'}"
         detail = f"{has}, and is limited to {most} by {whose} policy {policy.number}"
+        if shared := rights.counts.get(share_counter(full_key)):
+            detail += f"; {shared} of them may be unused on a server that is not responding"
         return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
 
     def seats_freed_by(
@@ -375,6 +474,8 @@ class QuotaClaimer:
             seats, place, request.count, in_use, sum(everywhere)
         )
 
+    # -- scans --------------------------------------------------------------------------------
+
     def tick(self) -> None:
         """Add missing quota claims for live checkouts, and release those of ended checkouts.
 
@@ -384,9 +485,10 @@ class QuotaClaimer:
         if self._rules.loading is not None:
             return  # The previous policy used different quota counters.
         rights = self._state.rights
-        if rights.begun != self._recount_epoch:
-            self._recount_epoch = rights.begun
-            self._backfill_scan = self._iter_missing_claims()
+        if self.shares.reset_if_outdated():
+            self._is_ledger_counted = False
+            self._restart_backfill_scan()
+        self._return_closed_shares()
         if rights.policy or (rights.begun and self._is_recount_unfinished()):
             self._backfill_claims()
         if rights.held:
@@ -416,8 +518,16 @@ class QuotaClaimer:
         if self._pending_backfill is not None and not _did_command_take_effect(
             self._pending_backfill
         ):
-            self._backfill_scan = self._iter_missing_claims()
-        rights = self._state.rights
+            self._restart_backfill_scan()
+        self._pending_backfill, rights = None, self._state.rights
+        is_noted = self._context.name in rights.noted
+        if self._is_backfill_scan_finished:
+            if not self._is_ledger_counted:
+                self._is_ledger_counted = True
+                self.release_stale_claims(list(filter(is_share_id, rights.held)))
+            if is_noted and not self._rescans.start_if_due(self._context.now()):
+                return
+            self._restart_backfill_scan()
         found: list[_MissingClaim] = []
         looked_at, complete = 0, True
         for part in self._backfill_scan:
@@ -429,13 +539,13 @@ class QuotaClaimer:
             ):
                 complete = False
                 break
-        if complete:
-            self._backfill_scan = self._iter_missing_claims()
-        is_first = complete and self._context.name not in rights.noted
-        self._pending_backfill = None
+        self._is_backfill_scan_finished, is_first = complete, complete and not is_noted
         if found or is_first:
             command = self._build_backfill_command(found, complete=is_first)
-            self._pending_backfill = self._context.proposer.submit(command)
+            self._pending_backfill = self._submit(command)
+
+    def _restart_backfill_scan(self) -> None:
+        self._backfill_scan, self._is_backfill_scan_finished = self._iter_missing_claims(), False
 
     def _iter_missing_claims(self) -> Iterator[list[_MissingClaim | None]]:
         """Yield batches of the quota claims that local, offline or booked checkouts lack."""
@@ -463,6 +573,9 @@ class QuotaClaimer:
 
     def _missing_claim_for_checkout(self, checkout: LedgerCheckout) -> _MissingClaim | None:
         """Return the quota claim that a checkout is missing, or None if it is missing none."""
+        share = self.shares.by_checkout.get(checkout.id)
+        if share is not None and not share.is_closed:
+            return None
         if booked_seats_id(job_of_checkout(checkout.id), checkout.feature) in self._state.kept:
             return None  # This is a job step, and its booking is already counted.
         claim = self._state.rights.held.get(checkout.id, _NO_CLAIM)
@@ -504,9 +617,16 @@ class QuotaClaimer:
 
     def _is_claim_stale(self, id: str) -> bool:
         """Return whether this server holds a quota claim for a checkout that it no longer has."""
-        claim, ledger = self._state.rights.held.get(id, _NO_CLAIM), self._grants.ledger
-        has = ledger.get(id) is not None or ledger.is_being_handed_over(id) or id in self._pinned
-        return self._context.name in claim.servers and not has
+        if self._context.name not in self._state.rights.held.get(id, _NO_CLAIM).servers:
+            return False
+        if is_share_id(id):
+            return self._is_ledger_counted and id not in self.shares.by_id
+        return not self._has_checkout(id)
+
+    def _has_checkout(self, id: str) -> bool:
+        """Return whether a checkout is in the ledger, or is being acquired or handed over."""
+        ledger = self._grants.ledger
+        return ledger.get(id) is not None or id in ledger.departing or id in self._pinned
 
 
 def _is_command_in_flight(future: asyncio.Future[CommandOutcome] | None) -> bool:

@@ -77,6 +77,9 @@ class CheckoutMover:
         self._buffered_moves: list[CheckoutMoved] = []
         self._buffered_index = 0
         self._has_missed_moves = False
+        # Called before an adoption is proposed. It may return a function to call after the outcome
+        # (see `QuotaClaimer`).
+        self.before_adoption: Callable[[TokenFields], Callable[[], None] | None] = lambda _: None
 
     @property
     def state(self) -> PoolState:
@@ -159,10 +162,13 @@ class CheckoutMover:
             down_index,
             self._server,
         )
+        afterward = self.before_adoption(fields)
         if self._count_toward_burst():
             future = self._proposer.submit_batched(command)
         else:
             future = self._proposer.submit(command)
+        if afterward is not None:
+            future.add_done_callback(lambda _: afterward())
         self._adoptions[fields.id] = future, fields.details
         future.add_done_callback(lambda _: self._adoptions.pop(fields.id, None))
         return future

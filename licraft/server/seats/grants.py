@@ -90,6 +90,8 @@ class GrantManager:
         self.release_owed_seats: Callable[[FeatureQueue], bool] = lambda _: False
         # Returns the seats of an ended job step to its booking (see `JobStepManager`).
         self.return_to_booking: Callable[[LedgerCheckout], None] = lambda _: None
+        # Called before a checkout is proposed to leave this server (see `QuotaClaimer`).
+        self.before_handover: Callable[[str], None] = lambda _: None
         # Called when a checkout whose id is in `watched` leaves the ledger (see
         # `SharedSeatManager`).
         self.on_end: Callable[[str], None] = lambda _: None
@@ -436,6 +438,7 @@ class GrantManager:
 
         Its seats stay in use until `complete_handover` or `abort_handover`.
         """
+        self.before_handover(id)
         return self.ledger.begin_handover(id)
 
     def complete_handover(self, id: str) -> None:

@@ -33,6 +33,11 @@ LIMIT_SEPARATOR = "<="
 _SAMPLED_RANKS = (1, 2, 3, 4, 5, 6, 7, *(2**power for power in range(3, 21)))
 
 
+def limit_quota_name(key: str, most: int) -> str:
+    """Return the name under which requests wait for a limit of `most` on the counter `key`."""
+    return f"{key}{LIMIT_SEPARATOR}{most}"
+
+
 class QuotaWaiterRegistry:
     """The requests waiting on each quota: this server's own, and samples of its peers'."""
 
@@ -59,6 +64,13 @@ class QuotaWaiterRegistry:
             if not by_size:
                 del self._waiters[quota]
             self.changed[quota] = None
+
+    def has_waiters(self, quota: str) -> bool:
+        """Return whether a request is waiting on a quota, on any server."""
+        for server in self._replicated.state.servers.values():
+            if quota in server.quota_turns:
+                return True
+        return quota in self._waiters
 
     def seats_ahead(
         self, quota: str, order: QueueOrder, fits: Callable[[int], bool] | None = None

@@ -1,0 +1,269 @@
+"""Shares of limits, from which a busy server grants without a commit.
+
+A *share* is a quota claim that belongs to a server rather than to a checkout. It covers one
+checkout at a time, and after the checkin it covers the next one with the same limits. The pool
+counts a share whether or not it is in use, so no limit can be exceeded.
+
+An idle share must not get a request denied, so shares are kept to a minimum:
+
+* A server has shares only while it is busy, and returns each after a few idle seconds.
+* A request that a share may be blocking recalls it, and waits until it has been returned.
+* Shares never cover the last seat of a limit, because a failed server cannot return them.
+
+Only the server's memory links a checkout to its share. A checkout therefore gets a quota claim of
+its own when it lasts longer than a second, moves, or survives a restart (see `QuotaClaimer`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from licraft.core.commands import TakeRight
+from licraft.policies.policy import QuotaDemand
+from licraft.schema.events import LINGERING
+from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.consensus.background_tasks import IntervalTimer
+from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
+from licraft.server.context import ServerContext
+from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.quota_waiters import limit_quota_name
+
+BUSY_PER_S = 200
+"""The limited checkouts per second from which a server keeps shares."""
+MAX_SHARES = 20_000
+RECALL_TIMEOUT_S = 2.0
+_SINCE = 4
+"""Servers of earlier releases would adopt a checkout without giving it a quota claim."""
+_BUSY_FOR_S = 2.0
+_MAX_IDLE_S = 4.0
+_MAX_IN_USE_S = 1.0
+_RECALLED_FOR_S = 5.0
+"""How long a server takes no shares of a limit after a recall."""
+_SWEEP_INTERVAL_S = 0.25
+_PREFIX = "share "
+"""Starts the claim ID of a share. No checkout ID and no feature name contains a space."""
+
+RECALL_RPC: Rpc[list[str], None] = Rpc(b"recall:", msgpack_codec(list[str]), EMPTY, since=_SINCE)
+"""Has a server return its shares of these quota counters."""
+
+_Limits = tuple[tuple[str, int], ...]
+
+
+def share_counter(key: str) -> str:
+    """Return the quota counter that says how many seats of the counter `key` are shares."""
+    return _PREFIX + key
+
+
+def is_share_id(id: str) -> bool:
+    """Return whether a quota claim is a share."""
+    return id.startswith(_PREFIX)
+
+
+@dataclass(slots=True, eq=False)
+class Share:
+    """This server's record of one of its shares."""
+
+    id: str
+    limits: _Limits
+    count: int
+    used_s: float
+    checkout: str
+    """The ID of the checkout that it covers, or "" if it is idle."""
+    is_closed: bool = False
+    """Whether it is about to be returned, and so covers no further checkout."""
+
+
+class QuotaShares:
+    """Tracks this server's shares, and decides when to take, use and return one."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        rules: PolicyEvaluator,
+        has_checkout: Callable[[str], bool],
+    ) -> None:
+        """`has_checkout` returns whether a checkout is on this server or is being acquired."""
+        self._context = context
+        self._replicated = context.replicated
+        self._now = context.clock.now
+        self._grants = grants
+        self._quota_waiters = grants.waiting.quota_waiters
+        self._rules = rules
+        self._has_checkout = has_checkout
+        self.by_id: dict[str, Share] = {}
+        self.by_checkout: dict[str, Share] = {}
+        self._idle: dict[tuple[_Limits, int], list[Share]] = {}
+        self._recalled_until_s: dict[str, float] = {}
+        self._epoch = 0, 0
+        self._serial = self._requests = 0
+        self._busy_until_s = float("-inf")
+        self._rate_window = IntervalTimer(1.0)
+        self._sweeps = IntervalTimer(_SWEEP_INTERVAL_S)
+        context.peers.register(RECALL_RPC, lambda _, keys: self._mark_recalled(keys))
+
+    def reset_if_outdated(self) -> bool:
+        """Forget all shares if a recount has begun or this server has reentered service."""
+        if self._epoch == self._current_epoch():
+            return False
+        self._epoch = self._current_epoch()
+        self.by_id, self.by_checkout, self._idle = {}, {}, {}
+        return True
+
+    def _current_epoch(self) -> tuple[int, int]:
+        return self._replicated.state.rights.begun, self._grants.incarnation
+
+    # -- covering checkouts -------------------------------------------------------------------
+
+    def use_idle(self, id: str, count: int, demand: QuotaDemand) -> bool:
+        """Cover the checkout `id` with an idle share, and return False if there is none."""
+        self._requests += 1
+        idle = self._idle.get((demand.limits, count))
+        if not idle or not self._may_cover(id, demand, 0):
+            return False
+        share = idle.pop()
+        if share.id not in self._replicated.state.rights.held:
+            share.is_closed = True  # The request for it was canceled before it was committed.
+            return False
+        share.checkout, share.used_s = id, self._now()
+        self.by_checkout[id] = share
+        return True
+
+    def build_claim(
+        self, id: str, feature: str, count: int, demand: QuotaDemand
+    ) -> TakeRight | None:
+        """Return the command that claims a new share for the checkout `id`, if it should get one.
+
+        If the command does not succeed, the caller must `discard` the share.
+        """
+        state, now = self._replicated.state, self._now()
+        if not (
+            self._is_busy(now)
+            and state.version >= _SINCE
+            and len(self.by_id) < MAX_SHARES
+            and self._may_cover(id, demand, count)
+            and self._rules.can_recount_limits(feature)
+        ):
+            return None
+        name = self._context.name
+        self._serial += 1
+        share_id = f"{_PREFIX}{name} {self._grants.incarnation} {self._serial}"
+        self.by_id[share_id] = self.by_checkout[id] = Share(share_id, demand.limits, count, now, id)
+        keys = demand.keys + tuple(map(share_counter, demand.keys))
+        limits = demand.limits + tuple((share_counter(k), most - 1) for k, most in demand.limits)
+        return TakeRight(name, share_id, feature, count, state.rights.policy, keys, limits, ())
+
+    def _is_busy(self, now: float) -> bool:
+        if self._requests >= BUSY_PER_S:
+            self._busy_until_s = now + _BUSY_FOR_S
+        return now < self._busy_until_s
+
+    def _may_cover(self, id: str, demand: QuotaDemand, more: int) -> bool:
+        """Return whether a share may cover a checkout, if the pool counts `more` seats for it."""
+        rights = self._replicated.state.rights
+        if (
+            not demand.has_only_limits
+            or self._epoch != self._current_epoch()
+            or id in self.by_checkout
+            or id in rights.held
+        ):
+            return False
+        counts = rights.counts
+        for key, most in demand.limits:
+            if (
+                counts.get(key, 0) + more > most
+                or counts.get(_PREFIX + key, 0) + more >= most
+                or key in self._recalled_until_s
+                or self._quota_waiters.has_waiters(limit_quota_name(key, most))
+            ):
+                return False
+        return True
+
+    def covers(self, id: str, count: int, demand: QuotaDemand) -> bool:
+        """Return whether a committed share meets all quota requirements of the checkout `id`."""
+        share = self.by_checkout.get(id)
+        return (
+            share is not None
+            and (share.limits, share.count) == (demand.limits, count)
+            and demand.has_only_limits
+            and self._epoch == self._current_epoch()
+            and share.id in self._replicated.state.rights.held
+        )
+
+    def end_use(self, id: str) -> None:
+        """Make the share of the checkout `id` available, if that checkout has ended."""
+        share = self.by_checkout.get(id)
+        if share is None or self._has_checkout(id):
+            return
+        del self.by_checkout[id]
+        share.checkout = ""
+        if self._grants.ledger.get(LINGERING + id) is not None:
+            share.checkout, share.is_closed = LINGERING + id, True
+        elif not share.is_closed:
+            self._idle.setdefault((share.limits, share.count), []).append(share)
+
+    def discard(self, share_id: str) -> None:
+        """Forget a share that is closed, or that was never committed."""
+        share = self.by_id.pop(share_id, None)
+        if share is not None and self.by_checkout.get(share.checkout) is share:
+            del self.by_checkout[share.checkout]
+
+    # -- returning shares ---------------------------------------------------------------------
+
+    def close_due_shares(self) -> list[Share]:
+        """Close the shares that should be returned, and list all closed ones."""
+        now = self._now()
+        keeps = self._is_busy(now) and self._grants.may_grant()
+        if self._rate_window.start_if_due(now):
+            self._requests = 0
+        if not self._sweeps.start_if_due(now) and keeps:
+            return []
+        recalled = self._recalled_until_s = {
+            key: until_s for key, until_s in self._recalled_until_s.items() if until_s > now
+        }
+        for id in list(self.by_checkout):
+            self.end_use(id)
+        closed = [
+            share
+            for share in self.by_id.values()
+            if share.is_closed
+            or not keeps
+            or now > share.used_s + (_MAX_IN_USE_S if share.checkout else _MAX_IDLE_S)
+            or (recalled and any(key in recalled for key, _ in share.limits))
+        ]
+        for share in closed:
+            if not (share.is_closed or share.checkout):
+                self._idle[share.limits, share.count].remove(share)
+            share.is_closed = True
+            if not self._idle.get((share.limits, share.count), True):
+                del self._idle[share.limits, share.count]
+            if share.checkout:
+                self._sweeps.due_s = now  # It is returned once its checkout has its own claim.
+        return closed
+
+    def shared_counters(self, demand: QuotaDemand | None) -> list[str]:
+        """Return those of a request's quota counters that include shares of any server."""
+        counts = self._replicated.state.rights.counts
+        return [key for key in demand.keys if _PREFIX + key in counts] if demand else []
+
+    async def recall(self, keys: Sequence[str]) -> None:
+        """Have all servers return their shares of these counters, and wait until they have."""
+        context = self._context
+        asked_until_s = self._now() + _RECALLED_FOR_S - RECALL_TIMEOUT_S / 2
+        if new := [key for key in keys if self._recalled_until_s.get(key, 0.0) < asked_until_s]:
+            self._mark_recalled(new)
+            for server in context.state.servers.values():
+                if server.is_active and server.name != context.name:
+                    context.tasks.start(self._send_recall(server.name, new))
+        await context.wait_until(
+            lambda: all(_PREFIX + key not in context.state.rights.counts for key in keys),
+            RECALL_TIMEOUT_S,
+        )
+
+    async def _send_recall(self, server: str, keys: list[str]) -> None:
+        await self._context.peers.try_call(server, RECALL_RPC, keys, RECALL_TIMEOUT_S)
+
+    def _mark_recalled(self, keys: Sequence[str]) -> None:
+        self._sweeps.due_s = now = self._now()
+        self._recalled_until_s.update(dict.fromkeys(keys, now + _RECALLED_FOR_S))
