@@ -258,6 +258,16 @@ async def test_no_shares_with(pool, rules):
         assert not shared(pool)
 
 
+async def test_no_shares_until_all_servers_are_upgraded(pool, monkeypatch):
+    """An earlier release would adopt a checkout without counting it."""
+    monkeypatch.setattr("licraft.core.state_version.LATEST_STATE_VERSION", 3)
+    async with pool:
+        first, _ = await install(pool, EACH.format(2))
+        assert pool.server(first).state.version == 3
+        await take(pool, first)
+        assert pool.server(first).state.rights.counts == {"cad/each ann": 1}
+
+
 async def test_checkin_through_another_server_frees_the_share_at_once(pool):
     async with pool:
         first, second = await install(pool, EACH.format(2))

@@ -111,6 +111,9 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         if chosen.limit:
             text = LIMIT.format(chosen.limit)
             await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+        if chosen.shares:  # These clients start at once, perhaps before a server has the policy.
+            servers = [pool.server(name) for name in pool.running]
+            await pool.until(lambda: all(s.state.policy.number for s in servers), "a policy")
         liveness = Liveness(pool, network, tallies) if chosen.raft and chosen.programs else None
         clients = [
             _client_class(chosen, n)(

@@ -8,6 +8,7 @@ from licraft.core.state import PoolState
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.server.checkout.quota_claimer import QuotaClaimer
+from licraft.server.checkout.quota_shares import QuotaShares
 from licraft.server.license.code_selection import CodeFilter
 from simulation.mutation import Mutation
 from simulation.plan import FULL
@@ -44,7 +45,18 @@ def at_both_places(self: FeatureSeats, server: str, count: int):
     self.deployed += count
 
 
+def cover_a_second_checkout(self: QuotaShares, id: str, count: int, demand: QuotaDemand) -> bool:
+    """A share that is in use also covers another checkout."""
+    return any(share.limits == demand.limits for share in self.by_id.values())
+
+
 SITE_MUTANTS = [
+    Mutation(
+        "grants two checkouts from one share",
+        {(QuotaShares, "use_idle"): cover_a_second_checkout},
+        2,
+        {**_RULED, "shares": True},
+    ),
     Mutation(
         "grants a checkout without the right that it needs",
         {(QuotaClaimer, "required_claim"): assume_claim_is_committed},
