@@ -18,7 +18,7 @@ from dataclasses import fields, is_dataclass
 from datetime import date
 from enum import StrEnum
 from functools import cache
-from operator import attrgetter
+from operator import attrgetter, call
 from typing import Any, TypeVar, cast
 
 from licraft.core import state_version
@@ -31,6 +31,7 @@ T = TypeVar("T")
 _DECODE_ERRORS = (ValueError, TypeError, KeyError, OverflowError, RecursionError)
 _MAX_INTEGER = 10**300
 """Any integer below this bound converts to a float, so rules can safely multiply it by one."""
+_JSON = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False)
 _COMMAND_TYPES: dict[str, type[Command]] = {kind.__name__: kind for kind in RULES}
 
 
@@ -113,7 +114,7 @@ def _read_command(plain: Any, version: int) -> Command:
 
 
 def _dump_json(value: Any) -> bytes:
-    return json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+    return _JSON.encode(value).encode()
 
 
 def _decode_version_prefixed_json(kind: type[T], data: bytes) -> T:
@@ -302,13 +303,17 @@ def _make_optional_decoder(readers: list[Callable[[Any], Any]]) -> Callable[[Any
 
 
 def _make_tuple_decoder(arguments: tuple[Any, ...], version: int) -> Callable[[Any], Any]:
-    if arguments[-1] is Ellipsis:
+    if Ellipsis in arguments:
         each = _make_json_decoder(arguments[0], version)
-        return lambda plain: tuple(each(item) for item in _require_list(plain))
+        return lambda plain: tuple(map(each, _require_list(plain)))
     readers = [_make_json_decoder(argument, version) for argument in arguments]
-    return lambda plain: tuple(
-        read(item) for read, item in zip(readers, _require_list(plain), strict=True)
-    )
+
+    def read(plain: Any) -> tuple[Any, ...]:
+        if type(plain) is not list or len(plain) != len(readers):
+            raise CodecError(f"{plain!r} is not a list of {len(readers)} values")
+        return tuple(map(call, readers, plain))
+
+    return read
 
 
 def _make_dict_decoder(
@@ -320,17 +325,11 @@ def _make_dict_decoder(
 
 
 def _make_dataclass_decoder(kind: type[Any], version: int) -> Callable[[Any], Any]:
-    hints = typing.get_type_hints(kind)
-    readers = [
-        (name, _make_json_decoder(hints[name], version))
-        for name in _field_names(cast(Any, kind), version)
-    ]
-
-    def read(plain: Any) -> Any:
-        pairs = zip(readers, _require_list(plain), strict=True)
-        return kind(**{name: reader(v) for (name, reader), v in pairs})
-
-    return read
+    hints, names = typing.get_type_hints(kind), _field_names(cast(Any, kind), version)
+    read = _make_tuple_decoder(tuple(hints[name] for name in names), version)
+    if names == kind.__match_args__[: len(names)]:  # Positional arguments are much faster.
+        return lambda plain: kind(*read(plain))
+    return lambda plain: kind(**dict(zip(names, read(plain), strict=True)))
 
 
 def _require_list(plain: Any) -> list[Any]:

@@ -22,6 +22,15 @@ _RULED: dict[str, Any] = {
     "revives": False,
     "calm_s": 5.0,
 }
+_BRIEF: dict[str, Any] = {
+    "features": {"cad": 40},
+    "clients": 16,
+    "travellers": 0,
+    "seats": 1,
+    "stays": (0.05, 1.0),
+    "pauses_s": (0.2, 1.0),
+    "duration_s": 15.0,
+}
 
 
 _demand = QuotaClaimer.required_claim
@@ -55,7 +64,7 @@ SITE_MUTANTS = [
         "grants two checkouts from one share",
         {(QuotaShares, "use_idle"): cover_a_second_checkout},
         2,
-        {**_RULED, "shares": True},
+        {**_RULED, **_BRIEF, "shares": True},
     ),
     Mutation(
         "grants a checkout without the right that it needs",

@@ -33,12 +33,13 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
     The command has no effect while the quota counters are being rebuilt, because they are
     incomplete until all servers have reported their existing checkouts.
     """
-    # Ignore the claim being replaced during the check, but keep it until its checkout ends.
     old = state.rights.held.get(command.instead_of)
+    if old is None:
+        return _try_add_quota_claim(state, command)
+    # Ignore the claim being replaced during the check, but keep it until its checkout ends.
     state.rights.remove_claim(command.instead_of)
     outcome = _try_add_quota_claim(state, command)
-    if old is not None:
-        state.rights.add_claim(command.instead_of, old)
+    state.rights.add_claim(command.instead_of, old)
     return outcome
 
 
@@ -49,7 +50,7 @@ def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome
         return NO_EFFECT
     known = rights.held.get(id)
     if command.keys and (known is None or not known.keys):
-        if not all(s.name in rights.noted for s in state.servers.values() if s.is_active):
+        if any(s.name not in rights.noted and s.is_active for s in state.servers.values()):
             return NO_EFFECT
         lack = rights.find_exceeded_quota(
             count, seats.deployed, command.keys, command.limits, command.reserved, state.version
