@@ -26,6 +26,7 @@ from licraft.api.protocol import ConnectionLimits, HttpServerConnection, SharedC
 from licraft.api.proxies import Network
 from licraft.api.router import Router
 from licraft.api.routes import ROUTES
+from licraft.api.ticket_key import TicketKeyInstaller
 from licraft.api.tls import Handshakes, TlsTransport
 from licraft.api.web_ui import WebUi
 from licraft.schema.credentials import fingerprint
@@ -88,6 +89,7 @@ class ApiServer:
         self._wanted_port = port
         self._tls = tls
         self._context: ssl.SSLContext | None = None
+        self.ticket_key = TicketKeyInstaller(tls)
         limits = limits or ConnectionLimits()
         connections = fit_connections_to_file_limit(limits.connections)
         self._is_capped_by_files = connections < limits.connections
@@ -142,6 +144,7 @@ class ApiServer:
     async def start(self) -> None:
         """Start serving. Raise `SettingsError` if the address or certificate cannot be used."""
         self._context = self._create_tls_context()
+        self.ticket_key.use_context(self._context)
         self._shared.update_date_header(formatdate(usegmt=True).encode("ascii"))
         self._listening = await open_listening_sockets(
             "api.listen", self._host, self._wanted_port, _BACKLOG
@@ -180,6 +183,7 @@ class ApiServer:
         """
         if self._tls is not None:
             self._context = await run_in_daemon_thread(self._create_tls_context)
+            self.ticket_key.use_context(self._context)
 
     def _create_tls_context(self) -> ssl.SSLContext | None:
         if self._tls is None:
