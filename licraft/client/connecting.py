@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import ssl
+from typing import Any, cast
 from urllib.parse import urlsplit
 
 from licraft.client.connection import Connection
@@ -29,10 +30,25 @@ client accept the TCP connection on behalf of a distant server.
 _DEFAULT_PORTS = {"http": 80, "https": 443}
 
 
+class SessionOffer:
+    """Stands in for a TLS context, to offer a session: asyncio has no parameter for that."""
+
+    def __init__(self, context: ssl.SSLContext, session: ssl.SSLSession | None) -> None:
+        self._context = context
+        self._session = session
+        self.was_sent = False
+        """Whether a handshake has started."""
+
+    def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
+        """Create the TLS object of a connection. An event loop calls no other method."""
+        self.was_sent = True
+        return self._context.wrap_bio(*args, **{**kwargs, "session": self._session})
+
+
 async def connect(
     names: DnsCache,
     url: str,
-    context: ssl.SSLContext | None,
+    context: ssl.SSLContext | SessionOffer | None,
     within_s: float,
     proxy: HttpProxy | None = None,
 ) -> Connection:
@@ -114,13 +130,15 @@ async def _open_tunnel(proxy: HttpProxy, wire: socket.socket, host: str, port: i
 
 
 async def _wrap_socket(
-    wire: socket.socket, context: ssl.SSLContext | None, host: str
+    wire: socket.socket, context: ssl.SSLContext | SessionOffer | None, host: str
 ) -> Connection:
     """Wrap a connected socket in a `Connection`, with TLS if `context` is given.
 
     The event loop takes ownership of the socket and closes it on error.
     """
     reader, writer = await asyncio.open_connection(
-        sock=wire, ssl=context, server_hostname=host if context else None
+        sock=wire,
+        ssl=cast("ssl.SSLContext | None", context),
+        server_hostname=host if context else None,
     )
     return Connection(wire, reader, writer)

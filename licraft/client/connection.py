@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import select
 import socket
+import ssl
 from collections.abc import Awaitable, Callable, Sequence
 
 import h11
@@ -38,6 +39,7 @@ class Connection:
         self, wire: socket.socket, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         self.sock = wire
+        self.tls: ssl.SSLObject | None = writer.get_extra_info("ssl_object")
         self._reader = reader
         self._writer = writer
         self._http = h11.Connection(h11.CLIENT)

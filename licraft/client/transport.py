@@ -12,7 +12,7 @@ import math
 import os
 import ssl
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Union
@@ -24,8 +24,9 @@ from msgspec.structs import replace
 
 from licraft import __version__
 from licraft.client._ca_expiry import CaExpiryMonitor
+from licraft.client._tls_sessions import FailoverUrls, SavedSession, SessionCache
 from licraft.client.clock import Clock
-from licraft.client.connecting import connect
+from licraft.client.connecting import SessionOffer, connect
 from licraft.client.connection import MAX_ANSWER_BYTES as MAX_ANSWER_BYTES
 from licraft.client.connection import (
     BrokenConnectionError,
@@ -37,12 +38,14 @@ from licraft.client.connection import (
 from licraft.client.faults import describe_connection_error
 from licraft.client.liveness import SocketRegistry
 from licraft.client.proxy import resolve_proxy
+from licraft.client.tasks import end
 from licraft.errors import InvalidRequest, TextError
 from licraft.system.dns import DnsCache
 
 KEEPALIVE_CONNECTIONS = 32
 KEEPALIVE_S = 90.0
 _MAX_CA_BYTES = 16 * 1024 * 1024
+_REFRESH_TIMEOUT_S = 10.0
 _PROXY_DENIALS = (401, 403, 407)
 
 Verify = Union[ssl.SSLContext, str, Path, None]
@@ -124,6 +127,7 @@ class Transport:
         connect_timeout_s: float | None,
         clock: Clock,
         proxy: str | None = None,
+        failover_urls: FailoverUrls = lambda _: (),
     ) -> None:
         self._proxy = resolve_proxy(proxy)
         self._headers = {
@@ -139,6 +143,7 @@ class Transport:
             self._headers["authorization"] = f"Bearer {token}"
         self.connect_timeout_s = math.inf if connect_timeout_s is None else connect_timeout_s
         self._clock = clock
+        self._failover_urls = failover_urls
         self.reset_connections()
         # Loading the system trust store is slow, so defer it until the first HTTPS request.
         self._context = None if verify is None else tls_context(verify)
@@ -152,6 +157,8 @@ class Transport:
         self._sockets = SocketRegistry()
         self._resolver = DnsCache()
         self._idle = _IdleConnections()
+        self._sessions = SessionCache(self._clock, self._failover_urls)
+        self._refreshes: set[asyncio.Task[None]] = set()
 
     async def request(
         self,
@@ -264,10 +271,10 @@ class Transport:
     ) -> ReceivedResponse | NoResponse:
         """Send a request on `connection`, or on a new connection if that is None."""
         sent_at = self._clock()
+        session = None
         if connection is None:
             try:
-                context = self._get_tls_context() if url.startswith("https:") else None
-                connection = await connect(self._resolver, url, context, connect_s, self._proxy)
+                connection, session = await self._connect(url, connect_s)
             # RuntimeError: DNS lookup threads cannot start during interpreter shutdown.
             except (OSError, RuntimeError, ValueError) as error:
                 trusted = self._context if self._has_custom_ca else None
@@ -298,7 +305,51 @@ class Transport:
             detail = f"through the proxy {self._proxy}: {self._proxy.describe_status(status)}"
             return NoResponse(url, sent_at, detail, may_have_arrived=not is_denied)
         self._idle.release(url, connection)
+        if session is not None:
+            self._sessions.save(url, session)
+        elif self._sessions.start_refresh_if_due(url):
+            refresh = asyncio.create_task(self._refresh_ticket(url))
+            self._refreshes.add(refresh)
+            refresh.add_done_callback(self._refreshes.discard)
         return ReceivedResponse(url, sent_at, status, body)
+
+    async def _connect(self, url: str, within_s: float) -> tuple[Connection, SavedSession | None]:
+        """Open a connection, resuming a TLS session if possible. Also return its own session."""
+        context = self._get_tls_context() if url.startswith("https:") else None
+        open_ = partial(connect, self._resolver, url, within_s=within_s, proxy=self._proxy)
+        if context is None or (offered := self._sessions.select(url, context)) is None:
+            connection, offered = await open_(context), None
+        else:
+            offer = SessionOffer(context, offered.tls.session)
+            try:
+                connection = await open_(offer)
+            except ssl.SSLCertVerificationError:
+                raise  # The server ignored the session, so a retry would fail too.
+            except ssl.SSLError:
+                # A server should ignore a session that it cannot use, but some send an alert.
+                self._sessions.discard(offered)
+                connection, offered = await open_(context), None
+            except ConnectionError:
+                if offer.was_sent:
+                    self._sessions.record_failure(offered)
+                raise
+        return connection, connection.tls and self._sessions.describe(connection.tls, offered)
+
+    async def _refresh_ticket(self, url: str) -> None:
+        """Get a new session ticket on an extra connection, and ignore any failure.
+
+        The connection in use stays open: behind a load balancer, another one would reach another
+        server, and it could not be opened at all if the server's certificate has expired.
+        """
+        request = self._build_request("GET", url, "/healthz", {}, None)
+        failures = (BrokenConnectionError, ResponseTimeoutError, UnusableResponseError)
+        # RuntimeError: DNS lookup threads cannot start during interpreter shutdown.
+        with suppress(OSError, RuntimeError, ValueError, *failures):
+            connection, session = await self._connect(url, _REFRESH_TIMEOUT_S)
+            with closing(connection):
+                await connection.send_request(request, b"", _REFRESH_TIMEOUT_S)
+            if session is not None:
+                self._sessions.save(url, session)
 
     def _get_tls_context(self) -> ssl.SSLContext:
         if self._context is None:
@@ -312,6 +363,7 @@ class Transport:
     async def close(self) -> None:
         """Close every connection."""
         self._idle.close()
+        await end(self._refreshes)
 
 
 class _IdleConnections:

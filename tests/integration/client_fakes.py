@@ -57,10 +57,13 @@ class FakeServer:
     granted: dict[str, Body] = field(default_factory=dict)
     listener: asyncio.Server | None = None
     writers: set[asyncio.StreamWriter] = field(default_factory=set)
+    host: str = "127.0.0.1"
+    resumed: list[bool] = field(default_factory=list)
+    """For each TLS connection so far, whether it resumed a session."""
 
     @property
     def url(self) -> str:
-        return f"{'http' if self.pool.tls is None else 'https'}://127.0.0.1:{self.port}"
+        return f"{'http' if self.pool.tls is None else 'https'}://{self.host}:{self.port}"
 
     def plan(self, path: str, *steps: Step):
         self.script.setdefault(path, deque()).extend(steps)
@@ -87,6 +90,12 @@ class FakeServer:
 
         self.pool.run(stop())
 
+    def disconnect(self):
+        """Close the open connections abruptly, and wait until that is done."""
+        for writer in list(self.writers):
+            self.pool.loop.call_soon_threadsafe(writer.transport.abort)
+        eventually(lambda: not self.writers)
+
     def vanish(self):
         """Simulate a power failure: stop responding, and stop acknowledging TCP packets."""
 
@@ -100,6 +109,8 @@ class FakeServer:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter):
         self.writers.add(writer)
+        if tls := writer.get_extra_info("ssl_object"):
+            self.resumed.append(tls.session_reused)
         try:
             while await self._one(reader, writer):
                 pass

@@ -9,9 +9,11 @@ import itertools
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
@@ -169,6 +171,19 @@ class ServerPool:
         self.processes: dict[str, ChildServer] = {}
         self._http: dict[str, httpx.Client] = {}
         self._sequence = 0
+
+    def enable_https(self) -> ssl.SSLContext:
+        """Configure the servers for HTTPS before they start. Return a context that trusts them."""
+        for name in self.names:
+            config = self.directory / f"{name}.yaml"
+            text = config.read_text().replace("api: http:", "api: https:")
+            tls = f"tls: {{cert: {name}.crt, key: {name}.key}}"
+            config.write_text(re.sub(r"(?m)^(api: \{listen: .*)\}", rf"\1, {tls}}}", text))
+        trust = ssl.create_default_context(cafile=self.directory / "ca.crt")
+        self.urls = {name: url.replace("http:", "https:") for name, url in self.urls.items()}
+        for url in self.urls.values():
+            self._http[url] = httpx.Client(base_url=url, trust_env=False, verify=trust)
+        return ssl.create_default_context(cafile=self.directory / "ca.crt")
 
     def _token(self, role: str) -> str:
         return (self.directory / f"{role}.token").read_text(encoding="ascii").strip()
