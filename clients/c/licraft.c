@@ -3141,6 +3141,12 @@ static void *library_open(void) {
     return NULL;
 }
 
+/* Close the connections. The next request opens the library again. */
+static void *library_disconnect(void *it) {
+    library_close(it);
+    return NULL;
+}
+
 static void library_cancel(void *it, struct request *request) {
     struct http_call *call = request->call;
     struct http_call **at = &((struct winhttp *)it)->calls;
@@ -3277,6 +3283,7 @@ static int library_is_resolving(const struct request *request) {
 #define library_init() "HTTPS needs libcurl, and this application was built with LICRAFT_NO_CURL"
 #define library_open() NULL
 #define library_close(library) (void)0
+#define library_disconnect(library) NULL
 #define library_send(library, request, client, url, body, failed) 0
 #define library_cancel(library, request) (void)0
 #define library_poll(library, seconds) (void)0
@@ -3299,7 +3306,7 @@ static int library_is_resolving(const struct request *request) {
 #endif
 #endif
 
-typedef void CURL, CURLM;
+typedef void CURL, CURLM, CURLSH;
 typedef int CURLcode, CURLoption, CURLMoption, CURLINFO, curl_socket_t, curlsocktype;
 
 struct curl_slist {
@@ -3336,6 +3343,8 @@ enum {
     CURL_HTTP_VERSION_1_1 = 2,
     CURL_SOCKOPT_OK = 0,
     CURL_SOCKOPT_ERROR = 1,
+    CURL_LOCK_DATA_SSL_SESSION = 4,
+    CURLSHOPT_SHARE = 1,
     CURLOPT_FRESH_CONNECT = 74,
     CURLOPT_HTTP_VERSION = 84,
     CURLOPT_DNS_CACHE_TIMEOUT = 92,
@@ -3351,6 +3360,7 @@ enum {
     CURLOPT_HTTPHEADER = 10023,
     CURLOPT_CAINFO = 10065,
     CURLOPT_CAPATH = 10097,
+    CURLOPT_SHARE = 10100,
     CURLOPT_PRIVATE = 10103,
     CURLOPT_NOPROXY = 10177,
     CURLOPT_PROXYHEADER = 10228,
@@ -3374,6 +3384,9 @@ enum {
     EACH(CURLcode, curl_easy_getinfo, (CURL *, CURLINFO, ...))                                     \
     EACH(const char *, curl_easy_strerror, (CURLcode))                                             \
     EACH(void, curl_easy_cleanup, (CURL *))                                                        \
+    EACH(CURLSH *, curl_share_init, (void))                                                        \
+    EACH(int, curl_share_setopt, (CURLSH *, int, ...))                                             \
+    EACH(int, curl_share_cleanup, (CURLSH *))                                                      \
     EACH(CURLM *, curl_multi_init, (void))                                                         \
     EACH(int, curl_multi_setopt, (CURLM *, CURLMoption, ...))                                      \
     EACH(int, curl_multi_add_handle, (CURLM *, CURL *))                                            \
@@ -3405,9 +3418,24 @@ static int load_curl(void) {
 /* ---- HTTP transport: libcurl ---- */
 
 /* Numeric option values, because the headers may be older than the library. */
+#define CA_CACHE_TIMEOUT ((CURLoption)321) /* since 7.87 */
 #define EASY_QUICK_EXIT ((CURLoption)322)  /* since 7.87 */
 #define MULTI_QUICK_EXIT ((CURLMoption)21) /* since 8.20 */
 #define REVOKE_BEST_EFFORT (1L << 3)       /* since 7.70 */
+
+#include <sys/stat.h>
+
+/* A resumed TLS session verifies no certificate and yields a new session. Drop all sessions after
+   this time, so that one verification is not trusted forever. */
+#define REVERIFY_S DAY_S
+
+struct curl_transport {
+    CURLM *multi;
+    CURLSH *tls_sessions; /* outlives the requests' easy handles; NULL until the first request */
+    double reverify_at;
+    struct stat ca_file; /* as it was when `tls_sessions` was created */
+    int ca_file_changed;
+};
 
 struct http_call {
     CURL *easy;
@@ -3422,15 +3450,59 @@ static const char *library_init(void) {
     return curl_global_init(CURL_GLOBAL_DEFAULT) ? "libcurl could not be initialized" : NULL;
 }
 
-static void *library_open(void) {
+static CURLM *open_multi(void) {
     CURLM *multi = curl_multi_init();
     /* On cleanup, do not wait for a DNS resolver thread, which can block for a long time. */
     if (multi) curl_multi_setopt(multi, MULTI_QUICK_EXIT, 1L);
     return multi;
 }
 
-static void library_close(void *transport) {
-    curl_multi_cleanup(transport);
+static void library_close(void *it) {
+    struct curl_transport *transport = it;
+    if (transport->multi) curl_multi_cleanup(transport->multi);
+    if (transport->tls_sessions) curl_share_cleanup(transport->tls_sessions);
+    free(transport);
+}
+
+static void *library_open(void) {
+    struct curl_transport *transport = calloc(1, sizeof *transport);
+    if (transport && !(transport->multi = open_multi())) return library_close(transport), NULL;
+    return transport;
+}
+
+/* Close the connections but keep the TLS sessions, which another server behind the same load
+   balancer can resume. Returns NULL if the transport had to be closed. */
+static void *library_disconnect(void *it) {
+    struct curl_transport *transport = it;
+    curl_multi_cleanup(transport->multi);
+    if (!(transport->multi = open_multi())) return library_close(transport), NULL;
+    return transport;
+}
+
+static int is_unchanged(const struct stat *before, const struct stat *now) {
+    return before->st_ino == now->st_ino && before->st_size == now->st_size &&
+           before->st_mtime == now->st_mtime && before->st_ctime == now->st_ctime;
+}
+
+/* Return the TLS sessions that a new request may resume, or NULL if it must not resume any. libcurl
+   offers a session only to the host and port that it came from. It does not notice a changed CA
+   file, after which the sessions of servers that are no longer trusted must be dropped. */
+static CURLSH *usable_tls_sessions(struct curl_transport *transport, const char *ca_path) {
+    struct stat ca_file;
+    if (!ca_path || stat(ca_path, &ca_file)) memset(&ca_file, 0, sizeof ca_file);
+    if (transport->tls_sessions) {
+        int changed = ca_file.st_size > 0 && !is_unchanged(&transport->ca_file, &ca_file);
+        if (!changed && clock_s() < transport->reverify_at) return transport->tls_sessions;
+        transport->ca_file_changed |= changed;
+        if (curl_share_cleanup(transport->tls_sessions)) return NULL; /* a request still uses it */
+    }
+    transport->ca_file = ca_file, transport->reverify_at = clock_s() + REVERIFY_S;
+    if ((transport->tls_sessions = curl_share_init()) &&
+        curl_share_setopt(transport->tls_sessions, CURLSHOPT_SHARE, CURL_LOCK_DATA_SSL_SESSION)) {
+        curl_share_cleanup(transport->tls_sessions);
+        transport->tls_sessions = NULL;
+    }
+    return transport->tls_sessions;
 }
 
 /* Keep child processes from inheriting a socket. */
@@ -3451,9 +3523,10 @@ static size_t on_response_data(char *from, size_t one, size_t count, void *into)
     return request->response.failed ? 0 : one * count;
 }
 
-static void library_cancel(void *transport, struct request *request) {
+static void library_cancel(void *it, struct request *request) {
+    struct curl_transport *transport = it;
     struct http_call *call = request->call;
-    if (call->easy) curl_multi_remove_handle(transport, call->easy);
+    if (call->easy) curl_multi_remove_handle(transport->multi, call->easy);
     curl_easy_cleanup(call->easy);
     curl_slist_free_all(call->headers);
     curl_slist_free_all(call->proxy_headers);
@@ -3462,8 +3535,9 @@ static void library_cancel(void *transport, struct request *request) {
 }
 
 /* Start a request. `failed` means that the previous request to this server failed. */
-static int library_send(void *transport, struct request *request, const struct client *client,
+static int library_send(void *it, struct request *request, const struct client *client,
                         const char *url, const char *body, int failed) {
+    struct curl_transport *transport = it;
     struct http_call *call = request->call = calloc(1, sizeof *call);
     if (!call) return 0;
     CURL *easy = call->easy = curl_easy_init();
@@ -3500,6 +3574,12 @@ static int library_send(void *transport, struct request *request, const struct c
         curl_easy_setopt(easy, CURLOPT_CAINFO, client->given[CA_FILE]);
         curl_easy_setopt(easy, CURLOPT_CAPATH, directory);
     }
+    const char *ca_path = client->given[CA_FILE];
+    CURLSH *sessions = is_https(url) ? usable_tls_sessions(transport, ca_path) : NULL;
+    if (sessions) curl_easy_setopt(easy, CURLOPT_SHARE, sessions);
+    else curl_easy_setopt(easy, CURLOPT_SSL_SESSIONID_CACHE, 0L);
+    /* libcurl would keep using the old CA certificates for up to a day. */
+    if (transport->ca_file_changed) curl_easy_setopt(easy, CA_CACHE_TIMEOUT, 0L);
     if (request->wants_certificate) {
         /* libcurl reports certificates only after a full handshake. A retry may use any connection,
            so that a slow handshake cannot cost a seat. */
@@ -3509,7 +3589,7 @@ static int library_send(void *transport, struct request *request, const struct c
     }
     /* Schannel would reject a CA that has no revocation list, and a pool's CA has none. */
     curl_easy_setopt(easy, CURLOPT_SSL_OPTIONS, REVOKE_BEST_EFFORT);
-    if (curl_multi_add_handle(transport, easy) != CURLM_OK)
+    if (curl_multi_add_handle(transport->multi, easy) != CURLM_OK)
         return library_cancel(transport, request), 0;
     return 1;
 }
@@ -3524,11 +3604,12 @@ static void copy_certificate(CURL *easy, struct text *into) {
 }
 
 /* Run pending transfers for up to `seconds`, or until a request completes. */
-static void library_poll(void *transport, double seconds) {
+static void library_poll(void *it, double seconds) {
+    CURLM *multi = ((struct curl_transport *)it)->multi;
     int running, left, ready = 0, news = 0;
     CURLMsg *message;
-    curl_multi_perform(transport, &running);
-    while ((message = curl_multi_info_read(transport, &left))) {
+    curl_multi_perform(multi, &running);
+    while ((message = curl_multi_info_read(multi, &left))) {
         struct request *request;
         if (message->msg != CURLMSG_DONE) continue;
         CURLcode result = message->data.result;
@@ -3554,7 +3635,7 @@ static void library_poll(void *transport, double seconds) {
     }
     if (news || seconds <= 0) return;
     double before = clock_s();
-    curl_multi_wait(transport, NULL, 0, (int)(seconds * 1000) + 1, &ready);
+    curl_multi_wait(multi, NULL, 0, (int)(seconds * 1000) + 1, &ready);
     if (!ready && clock_s() - before < seconds / 2) nap(); /* libcurl had no socket to wait on */
 }
 
@@ -3689,8 +3770,8 @@ static int transport_send(struct transport *transport, struct request *request,
         return sockets_send(&transport->sockets, request, client, url, body, failed);
 #endif
     if (transport->reopen_library && !transport->library_calls) {
-        library_close(transport->library);
-        transport->library = NULL, transport->reopen_library = 0;
+        transport->library = library_disconnect(transport->library);
+        transport->reopen_library = 0;
     }
     if (!transport->library && !(transport->library = library_open())) return 0;
     if (!library_send(transport->library, request, client, url, body, failed)) return 0;

@@ -12,7 +12,7 @@
 #endif
 #endif
 
-typedef void CURL, CURLM;
+typedef void CURL, CURLM, CURLSH;
 typedef int CURLcode, CURLoption, CURLMoption, CURLINFO, curl_socket_t, curlsocktype;
 
 struct curl_slist {
@@ -49,6 +49,8 @@ enum {
     CURL_HTTP_VERSION_1_1 = 2,
     CURL_SOCKOPT_OK = 0,
     CURL_SOCKOPT_ERROR = 1,
+    CURL_LOCK_DATA_SSL_SESSION = 4,
+    CURLSHOPT_SHARE = 1,
     CURLOPT_FRESH_CONNECT = 74,
     CURLOPT_HTTP_VERSION = 84,
     CURLOPT_DNS_CACHE_TIMEOUT = 92,
@@ -64,6 +66,7 @@ enum {
     CURLOPT_HTTPHEADER = 10023,
     CURLOPT_CAINFO = 10065,
     CURLOPT_CAPATH = 10097,
+    CURLOPT_SHARE = 10100,
     CURLOPT_PRIVATE = 10103,
     CURLOPT_NOPROXY = 10177,
     CURLOPT_PROXYHEADER = 10228,
@@ -87,6 +90,9 @@ enum {
     EACH(CURLcode, curl_easy_getinfo, (CURL *, CURLINFO, ...))                                     \
     EACH(const char *, curl_easy_strerror, (CURLcode))                                             \
     EACH(void, curl_easy_cleanup, (CURL *))                                                        \
+    EACH(CURLSH *, curl_share_init, (void))                                                        \
+    EACH(int, curl_share_setopt, (CURLSH *, int, ...))                                             \
+    EACH(int, curl_share_cleanup, (CURLSH *))                                                      \
     EACH(CURLM *, curl_multi_init, (void))                                                         \
     EACH(int, curl_multi_setopt, (CURLM *, CURLMoption, ...))                                      \
     EACH(int, curl_multi_add_handle, (CURLM *, CURL *))                                            \

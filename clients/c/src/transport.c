@@ -112,8 +112,8 @@ static int transport_send(struct transport *transport, struct request *request,
         return sockets_send(&transport->sockets, request, client, url, body, failed);
 #endif
     if (transport->reopen_library && !transport->library_calls) {
-        library_close(transport->library);
-        transport->library = NULL, transport->reopen_library = 0;
+        transport->library = library_disconnect(transport->library);
+        transport->reopen_library = 0;
     }
     if (!transport->library && !(transport->library = library_open())) return 0;
     if (!library_send(transport->library, request, client, url, body, failed)) return 0;

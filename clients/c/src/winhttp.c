@@ -100,6 +100,12 @@ static void *library_open(void) {
     return NULL;
 }
 
+/* Close the connections. The next request opens the library again. */
+static void *library_disconnect(void *it) {
+    library_close(it);
+    return NULL;
+}
+
 static void library_cancel(void *it, struct request *request) {
     struct http_call *call = request->call;
     struct http_call **at = &((struct winhttp *)it)->calls;
