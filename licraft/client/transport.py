@@ -333,7 +333,8 @@ class Transport:
                 if offer.was_sent:
                     self._sessions.record_failure(offered)
                 raise
-        return connection, connection.tls and self._sessions.describe(connection.tls, offered)
+        tls = connection.tls
+        return connection, None if tls is None else self._sessions.describe(tls, offered)
 
     async def _refresh_ticket(self, url: str) -> None:
         """Get a new session ticket on an extra connection, and ignore any failure.

@@ -77,7 +77,9 @@ def site_fixture(tmp_path, monkeypatch):
     monkeypatch.setattr(
         socket, "getaddrinfo", lambda _, *args, **more: resolve("127.0.0.1", *args, **more)
     )
-    monkeypatch.setattr("licraft.client.hedging.HEDGE_S", 20.0)  # one connection at a time
+    # On a slow machine, the client would otherwise open extra connections.
+    for name in ("hedging.HEDGE_S", "checkout_hedging.HANG_S", "checkout_hedging.FIRST_RETRY_S"):
+        monkeypatch.setattr(f"licraft.client.{name}", 20.0)
     with ExitStack() as stack:
         yield Site(tmp_path, stack)
 
@@ -95,9 +97,9 @@ def test_a_session_is_resumed_on_uvloop(site):
 
     async def program():
         async with AsyncClient([site.alpha.url], verify=site.ca, connect_timeout_s=20) as client:
-            await client.checkout("cad")
+            seat = await client.checkout("cad")
             await asyncio.to_thread(site.alpha.disconnect)
-            await client.checkout("cad")
+            await seat.checkin()
 
     uvloop.run(program())
     assert site.alpha.resumed[:2] == [False, True]

@@ -18,7 +18,8 @@ url, token, ca = sys.argv[1:]
 trust = ssl.create_default_context(cafile=ca)
 for _ in range(2):
     with Client([url], token, verify=trust) as client:
-        print(client.checkout("cad", wait=30).valid, trust.session_stats()["hits"])
+        seat = client.checkout("cad", wait=30)
+        print(seat.valid, trust.session_stats()["hits"])
 """
 
 
@@ -38,7 +39,7 @@ def test_sessions_are_shared_once_all_servers_are_upgraded(python, pool, monkeyp
         seat = client.checkout("cad", wait=30)
         with monkeypatch.context() as patch:
             patch.setattr("licraft.client.transport.KEEPALIVE_S", 0.0)
-            client.checkout("cad", wait=30)
+            client.checkout("cad", wait=30).checkin()
         assert trust.session_stats()["hits"] > 0
 
         upgrade("alpha")  # The other servers reject its tickets, and take over its seats.
