@@ -78,7 +78,8 @@ def site_fixture(tmp_path, monkeypatch):
         socket, "getaddrinfo", lambda _, *args, **more: resolve("127.0.0.1", *args, **more)
     )
     # On a slow machine, the client would otherwise open extra connections.
-    for name in ("hedging.HEDGE_S", "checkout_hedging.HANG_S", "checkout_hedging.FIRST_RETRY_S"):
+    hang_timers = [f"{module}.HANG_S" for module in ("checkout", "checkout_hedging", "held_seats")]
+    for name in (*hang_timers, "hedging.HEDGE_S", "checkout_hedging.FIRST_RETRY_S"):
         monkeypatch.setattr(f"licraft.client.{name}", 20.0)
     with ExitStack() as stack:
         yield Site(tmp_path, stack)
