@@ -7,6 +7,7 @@ beside the fields.
 import gc
 import os
 import re
+import subprocess
 import sys
 from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
@@ -53,6 +54,12 @@ HOT = """
 
 FLAGS = ["-fno-plt", "-Wno-error", "-Werror=implicit-function-declaration"]
 """Call Python's C API directly, and do not fail for a new compiler's harmless warning."""
+SKIPPED_GCC_PASSES = """
+    dse if-conversion if-conversion2 ipa-modref ipa-pure-const ipa-reference move-loop-invariants
+    thread-jumps tree-bit-ccp tree-dominator-opts tree-dse tree-fre tree-loop-optimize tree-pta
+    tree-reassoc tree-sink tree-slsr tree-sra
+"""
+"""They take 30% of GCC's time, and gain next to nothing in code that mostly calls Python's API."""
 BATCHES = 6
 """The modules are compiled in batches, because each run of the compiler parses the same headers."""
 MAX_JOBS = 4
@@ -119,15 +126,22 @@ class ParallelBuildExt(build_ext):
         sources = list(map(Path, library.sources))
         modules = [source for source in sources if source.name.startswith("__native")]
         runtime = [source for source in sources if source not in modules]
-        # mypyc's runtime library has the only tight loops. The modules mostly call Python's C API.
-        batches = [*((batch, "-O1") for batch in split_evenly(modules)), (runtime, "-O2")]
+        flags = ["-O1", *self.if_accepted([f"-fno-{name}" for name in SKIPPED_GCC_PASSES.split()])]
+        # mypyc's runtime library has the only tight loops.
+        batches = [*((batch, flags) for batch in split_evenly(modules)), (runtime, ["-O2"])]
         with ThreadPoolExecutor(count_jobs()) as pool:
             objects = [pool.submit(self.compile_batch, library, *each) for each in batches]
             list(pool.map(self.build_shims, group_shims(shims)))
         library.sources, library.extra_objects = [], [each.result() for each in objects]
         self.build_extension(library)
 
-    def compile_batch(self, library: Extension, batch: list[Path], level: str) -> str:
+    def if_accepted(self, flags: list[str]) -> list[str]:
+        """Return `flags` if the compiler knows them all, and otherwise none."""
+        command = [*self.compiler.compiler_so, *flags, "-Werror", "-fsyntax-only", "-x", "c", "-"]
+        tried = subprocess.run(command, input=b"int x;\n", capture_output=True)
+        return flags if tried.returncode == 0 else []
+
+    def compile_batch(self, library: Extension, batch: list[Path], flags: list[str]) -> str:
         """Compile a batch of sources, and return the object file. A level in CFLAGS overrides."""
         code = "\n".join(source.read_text("utf-8") for source in batch)
         joined = batch[0].with_suffix(".batch.c")
@@ -139,7 +153,7 @@ class ParallelBuildExt(build_ext):
             [str(joined)],
             output_dir=self.build_temp,
             include_dirs=library.include_dirs,
-            extra_postargs=[*library.extra_compile_args, *FLAGS, level, *levels],
+            extra_postargs=[*library.extra_compile_args, *FLAGS, *flags, *levels],
         )[0]
 
     def build_shims(self, shims: list[Extension]) -> None:
