@@ -50,7 +50,9 @@ coverage: .venv/dev.stamp
 	  -m "not (mutant or soak)" $(ARGS) || status=$$?; \
 	  $(BIN)/coverage combine -q && $(BIN)/coverage html -q && $(BIN)/coverage report && exit $$status
 
-build/compiled.stamp: .venv/dev.stamp setup.py $(shell find licraft tests config -type f -not -name '*.pyc')
+BUILD_FILES := setup.py $(wildcard packaging/mypyc*)
+
+build/compiled.stamp: .venv/dev.stamp $(BUILD_FILES) $(shell find licraft tests config -type f -not -name '*.pyc')
 	@rm -rf build/compiled && mkdir -p build/compiled
 	@tar c --exclude=__pycache__ $(filter-out build,$(wildcard *)) | tar x -C build/compiled
 	@cd build/compiled && LICRAFT_COMPILE=1 $(CURDIR)/$(BIN)/python setup.py -q build_ext --inplace
@@ -92,8 +94,8 @@ bench: build/installed.stamp
 	  echo "== $$question"; PYTHONSAFEPATH=1 PYTHONPATH=build/installed:. \
 	  $(BIN)/python -m benchmarks.$$question $(ARGS); done
 
-build/installed.stamp: .venv/dev.stamp setup.py $(shell find licraft -name '*.py')
-	@echo "building licraft as its packages have it: two minutes" >&2
+build/installed.stamp: .venv/dev.stamp $(BUILD_FILES) $(shell find licraft -name '*.py')
+	@echo "building licraft as its packages have it: under a minute" >&2
 	@rm -rf build/installed build/lib*
 	@$(PIP) --no-deps --target build/installed .
 	@touch $@

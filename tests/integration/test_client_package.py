@@ -73,7 +73,7 @@ print(seat.lost_reason)
 def run(*command: object, cwd: Path = ROOT) -> str:
     # Isolate the environment: licraft must not be importable from the checkout.
     environ = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    environ["LICRAFT_COMPILE"] = "0"  # which takes a minute
+    environ["LICRAFT_COMPILE"] = "0"  # Compiling takes half a minute.
     done = subprocess.run(
         [str(word) for word in command], cwd=cwd, env=environ, capture_output=True, text=True
     )

@@ -9,6 +9,7 @@ import hashlib
 import hmac
 from base64 import urlsafe_b64decode
 from binascii import a2b_base64, b2a_base64
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -21,7 +22,7 @@ _VERSION: Final = 1
 _STANDARD: Final = bytes.maketrans(b"-_", b"+/")
 _URL_SAFE: Final = bytes.maketrans(b"+/", b"-_")
 
-_decode: Final = msgspec.msgpack.Decoder(TokenFields).decode
+_decode: Final[Callable[[bytes], TokenFields]] = msgspec.msgpack.Decoder(TokenFields).decode
 
 
 def decode_trusted_token(token: str) -> TokenFields:
