@@ -208,6 +208,15 @@ async def test_idle_timeout_restarts_with_each_request():
             await asyncio.sleep(0.15)
 
 
+async def test_an_idle_connection_frees_its_parser_and_stays_usable():
+    async with serving(FakeLicenseServer(), limits=ConnectionLimits(sweep_s=0.01)) as server:
+        wire = await RawConnection.to(server.port)
+        for _ in range(2):
+            await wire.send(request("GET", "/healthz"))
+            assert (await wire.answer()).status == 200
+            await until(lambda: server._open_connections()[0]._reader is None)
+
+
 async def test_pipelined_responses_stay_in_order_when_one_request_waits():
     service = FakeLicenseServer()
     async with serving(service) as server:

@@ -299,3 +299,18 @@ async def test_a_closed_connection_is_freed_without_garbage_collection(tls):
             await until(lambda: count_objects() == before)
         finally:
             gc.enable()
+
+
+async def test_a_closing_connection_is_cut_off_if_its_client_does_not_read(tls):
+    service = Talkative()
+    limits = ConnectionLimits(sweep_s=3600)
+    async with serving(service, tls=tls.files, limits=limits) as server:
+        wire = await RawConnection.to(server.port, ssl=tls.trust, limit=1024)
+        await wire.send(request("GET", "/v1/events"))
+        (connection,) = server._open_connections()
+        await until(lambda: connection._stalled_since is not None)
+        connection.transport.write(bytes(10_000_000))  # More than the kernel's buffers hold.
+        connection.transport.close()
+        connection.check_timeouts(asyncio.get_running_loop().time() + limits.stalled_s + 1)
+        await until(lambda: not server._open_connections())
+        wire.writer.transport.abort()

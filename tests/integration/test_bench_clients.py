@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from benchmarks import other_systems, systems
+from benchmarks import other_systems, systems, tls_connections
 from benchmarks.checkout_kinds import KINDS
 from benchmarks.comparison_setups import COMPARISONS
 from benchmarks.load_generator import MINIMAL, Workload, run_load
@@ -70,3 +70,12 @@ def test_a_production_pool_has_https_tokens_proofs_and_a_per_user_limit(tmp_path
             load = run_load("licraft", served, 4, 0.5, renew=renew, workload=workload)
             assert (load.done > 0, load.refused, load.errors) == (True, 0, 0)
         _check_production_rules("licraft", served, workload, tmp_path)
+
+
+def test_licraft_and_nginx_do_the_same_full_and_resumed_handshakes():
+    """The benchmark exits if the cipher or the number of resumed sessions is not as expected."""
+    costs = tls_connections.measure(connections=32, runs=1)
+    assert {name: len(cost.resumed_us) for name, cost in costs.items()} == {
+        "licraft": 1,
+        "nginx": 1,
+    }
