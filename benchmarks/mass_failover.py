@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -78,7 +79,7 @@ def measure(options: argparse.Namespace) -> FailoverResult:
     with run_licraft_pool(
         3, {feature: clients}, environ, None, options.processes, setup=setup
     ) as pool:
-        status = _wait_for_all_servers(pool, 3 * options.processes)
+        status = _wait_for(lambda: _fetch_status(pool, pool.urls["alpha"]), itemgetter("leader"))
         leader = parse_machine_name(status["leader"])
         victim = next(name for name in pool.nodes if (name == leader) != options.follower)
         others = [s for s in status["servers"] if parse_machine_name(s["name"]) != victim]
@@ -171,16 +172,9 @@ def _wait_for(fetch: Callable[[], T], is_done: Callable[[T], bool]) -> T:
     return found
 
 
-def _wait_for_all_servers(pool: Cluster, count: int) -> Any:
-    """Wait until every server process is up, and return the pool's status."""
-    url = next(iter(pool.urls.values()))
+def _fetch_status(pool: Cluster, url: str) -> Any:
     with pool.open_http_client() as client:
-        return _wait_for(
-            lambda: client.get(f"{url}/v1/pool", timeout=30).json(),
-            lambda status: (
-                status["leader"] and [s["state"] for s in status["servers"]] == ["up"] * count
-            ),
-        )
+        return client.get(f"{url}/v1/pool", timeout=30).raise_for_status().json()
 
 
 def _server_pids(pid: int) -> list[int]:
@@ -196,8 +190,7 @@ def _server_pids(pid: int) -> list[int]:
 def _count_seats_in_use(pool: Cluster, servers: list[Any]) -> int:
     """Return the number of seats in use on `servers`, which report them with their leases."""
     names = {server["name"] for server in servers}
-    with pool.open_http_client() as client:
-        status = client.get(f"{servers[0]['url']}/v1/pool", timeout=30).json()
+    status = _fetch_status(pool, servers[0]["url"])
     return sum(server["in_use"] for server in status["servers"] if server["name"] in names)
 
 

@@ -221,6 +221,9 @@ def run_licraft_pool(
             folder / "ca.crt" if setup.https else None,
         )
         with pool.running():
+            with pool.open_http_client() as client:
+                for url in pool.urls.values() if processes > 1 else ():
+                    _poll_until("all processes", partial(_are_up, client, url, servers * processes))
             wait_until_deployed(pool, seats)
             if setup.user_limit:
                 _install_user_limit(pool, setup.user_limit)
@@ -422,6 +425,11 @@ def _pin_if_requested(core: int | None, command: Sequence[str]) -> list[str]:
 
 def _is_ready(client: httpx.Client, url: str) -> bool:
     return client.get(f"{url}/readyz").is_success
+
+
+def _are_up(client: httpx.Client, url: str, count: int) -> bool:
+    servers = client.get(f"{url}/v1/pool").raise_for_status().json()["servers"]
+    return [server["state"] for server in servers] == ["up"] * count
 
 
 def _has_policy(client: httpx.Client, url: str) -> bool:
