@@ -16,7 +16,7 @@ from typing import Any
 from setuptools import build_meta
 from setuptools.build_meta import *  # noqa: F403  # the hooks that this module leaves as they are
 
-TOOLS = ["mypy>=1.13", "setuptools", "msgspec", "httptools"]
+TOOLS = ["mypy>=2.5", "setuptools", "msgspec", "httptools"]
 """Build requirements for compiling: mypyc, and the libraries whose types the compiled modules
 use.
 """
