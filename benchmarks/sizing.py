@@ -3,9 +3,9 @@
 `docs/sizing.rst` uses these results for capacity planning. The benchmark measures
 
 * a server with many checkouts: memory and disk use, restart time, and the CPU time of a checkout
-  with its checkin and of a heartbeat;
+  with its checkin and of a heartbeat, with and without a license proof;
 * the CPU time and memory of plain and TLS connections;
-* the CPU time to adopt the checkouts of a failed server;
+* the CPU time to adopt the checkouts of a failed server, with proofs but without new connections;
 * the network traffic between the client library and its server.
 
 Usage: python -m benchmarks.sizing [--held 200000] [--runs 5] [--json FILE]
@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import secrets
 import socket
 import ssl
 import subprocess
@@ -25,7 +26,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from statistics import median
 
-from benchmarks.load_generator import cpu_time_s, run_load
+from benchmarks.load_generator import MINIMAL, Workload, cpu_time_s, run_load
 from benchmarks.long_run_member import resident_bytes
 from benchmarks.reporting import make_argument_parser, report_results
 from benchmarks.systems import (
@@ -33,11 +34,13 @@ from benchmarks.systems import (
     SEATS,
     Cluster,
     Endpoint,
+    PoolSetup,
     preload_checkouts,
     run_licraft_pool,
 )
 from licraft.client import Client
 from licraft.schema.fields import MAX_COUNT
+from licraft.schema.license_proofs import build_proof_nonce
 
 _CLIENTS = 64
 _CONNECTIONS = 2000
@@ -45,6 +48,8 @@ _RUN_S = 2.0
 _DOWN_S = 8.0
 """How long a pool needs to detect a failed server and elect a leader."""
 _MOVED = 5000
+_BOUND = PoolSetup(proofs=True)
+_PROVED = Workload(users=2000, proofs=True)
 _HEADERS = 52
 """The size in bytes of a packet's IP and TCP headers, with timestamps."""
 
@@ -54,7 +59,9 @@ Costs = dict[str, float]
 def measure_loaded_server(held: int, runs: int) -> Costs:
     """Measure the costs of one server that holds `held` checkouts."""
     costs: Costs = {}
-    with run_licraft_pool(1, {FEATURE: MAX_COUNT}, {"LICRAFT_TTL": "1h"}, core=0) as pool:
+    with run_licraft_pool(
+        1, {FEATURE: MAX_COUNT}, {"LICRAFT_TTL": "1h"}, core=0, setup=_BOUND
+    ) as pool:
         ((name, node),) = pool.nodes.items()
         served = _endpoint_for(pool, name, name)
         run_load("licraft", served, _CLIENTS, _RUN_S)  # warm
@@ -64,6 +71,8 @@ def measure_loaded_server(held: int, runs: int) -> Costs:
         costs["a seat: record, bytes"] = (_data_file_bytes(pool, "record.log") - disk) / held
         costs["checkout and checkin, µs"] = _median_cpu_us(served, runs)
         costs["heartbeat, µs"] = _median_cpu_us(served, runs, renew=True)
+        costs["checkout and checkin with a proof, µs"] = _median_cpu_us(served, runs, _PROVED)
+        costs["heartbeat with a proof, µs"] = _median_cpu_us(served, runs, _PROVED, renew=True)
         plain = _measure_connection_cost(node.pid, lambda: _open_connection(served))
         costs["new connection, µs"] = plain[0]
         costs["open connection, bytes"] = plain[1]
@@ -83,7 +92,7 @@ def measure_loaded_server(held: int, runs: int) -> Costs:
 
 def measure_failover(held: int) -> Costs:
     """Measure the cost of adopting a killed server's checkouts when no seat is free."""
-    with run_licraft_pool(3, {FEATURE: held}, core=0) as pool:
+    with run_licraft_pool(3, {FEATURE: held}, core=0, setup=_BOUND) as pool:
         lost, other, third = pool.nodes
         tokens = preload_checkouts(_endpoint_for(pool, lost), held)
         pool.nodes[lost].kill()
@@ -103,7 +112,8 @@ async def _fail_over_seats(served: Endpoint, tokens: list[str]) -> None:
 async def _run_failover_worker(served: Endpoint, tokens: list[str]) -> None:
     reader, writer = await asyncio.open_connection(*served.address.split(":"))
     while tokens:
-        request: dict[str, object] = {"tokens": [tokens.pop()]}
+        nonce = build_proof_nonce(secrets.token_urlsafe(16), [served.vendor])
+        request: dict[str, object] = {"tokens": [tokens.pop()], "nonce": nonce}
         while True:
             body = json.dumps(request)
             head = f"POST /v1/heartbeats HTTP/1.1\r\nHost: {served.address}\r\n"
@@ -148,12 +158,19 @@ def _endpoint_for(pool: Cluster, asked: str, *measured: str) -> Endpoint:
     servers.
     """
     pids = tuple(pool.nodes[name].pid for name in measured)
-    return Endpoint(pool.urls[asked].partition("://")[2], pids, pool.client_token)
+    assert pool.vendor is not None
+    address, vendor = pool.urls[asked].partition("://")[2], pool.vendor.public.fingerprint
+    return Endpoint(address, pids, pool.client_token, vendor=vendor)
 
 
-def _median_cpu_us(served: Endpoint, runs: int, *, renew: bool = False) -> float:
+def _median_cpu_us(
+    served: Endpoint, runs: int, workload: Workload = MINIMAL, *, renew: bool = False
+) -> float:
     """Return the server's median CPU microseconds per operation under load from many clients."""
-    loads = [run_load("licraft", served, _CLIENTS, _RUN_S, renew=renew) for _ in range(runs)]
+    loads = [
+        run_load("licraft", served, _CLIENTS, _RUN_S, renew=renew, workload=workload)
+        for _ in range(runs)
+    ]
     return median(load.server_us for load in loads)
 
 
