@@ -112,7 +112,7 @@ class QuotaDemand:
     terms: TermsDemand | None = None
     """Set if the seats are counted under the terms of their license code."""
 
-    @property
+    @cached_property
     def has_only_limits(self) -> bool:
         """Whether every counter has an active limit, and no other kind of quota applies."""
         is_for_license = self.version is not None or self.proofs is not None or self.terms

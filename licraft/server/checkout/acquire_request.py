@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 
@@ -117,7 +116,7 @@ class AcquireAttempt:
         """
         self._grants = grants
         self._incarnation = 0
-        self._seats_set_aside: Counter[str] = Counter()
+        self._seats_set_aside: dict[str, int] = {}
 
     def set_aside(self, requests: Sequence[CheckoutRequest]) -> None:
         """Hold unused seats for `requests`, so that no other request can take them.
@@ -129,7 +128,8 @@ class AcquireAttempt:
             queue = self._grants.queue(request.feature)
             queue.set_aside += request.count
             queue.received = max(0, queue.received - request.count)
-            self._seats_set_aside[request.feature] += request.count
+            held = self._seats_set_aside.get(request.feature, 0)
+            self._seats_set_aside[request.feature] = held + request.count
 
     def has_seats_for(self, request: CheckoutRequest) -> bool:
         """Return whether this attempt holds enough unused seats to grant `request`.
@@ -137,7 +137,7 @@ class AcquireAttempt:
         Seats do not count if this server has left service and reentered it since they were held.
         """
         same = self._incarnation == self._grants.incarnation
-        return same and self._seats_set_aside[request.feature] >= request.count
+        return same and self._seats_set_aside.get(request.feature, 0) >= request.count
 
     def grant(
         self, request: CheckoutRequest, details: TokenDetails, waited_s: float
@@ -155,7 +155,7 @@ class AcquireAttempt:
 
     def release_set_aside_seats(self) -> None:
         """Make the seats that this attempt still holds available to other requests."""
-        aside, self._seats_set_aside = self._seats_set_aside, Counter()
+        aside, self._seats_set_aside = self._seats_set_aside, {}
         if self._incarnation != self._grants.incarnation:
             return
         for feature, count in aside.items():

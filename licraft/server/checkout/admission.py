@@ -110,11 +110,17 @@ class AdmissionController:
             denial = self._rules.check_access(feature, request.client, options.policy_time_s)
             if denial is not None:
                 return denial
-        is_special = bool(options.instead_of or options.code_filter) or self._may_need_quota_claim(
-            request, seats
+        is_special = (
+            options.instead_of or options.code_filter or self._has_license_quota(request, seats)
         )
         if not is_special and self._modes.can_use_fast_path(feature):
-            return FAST_PATH_PLAN
+            demand = (
+                self._rules.quota_demand(feature, request.client) if state.rights.policy else None
+            )
+            if demand is None:
+                return FAST_PATH_PLAN
+            if not claim_id:
+                return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
         return self._build_grant_plan(request, client, seats, options, claim_id)
 
     def _check_required_options(self, request: CheckoutRequest) -> Problem | None:
@@ -125,14 +131,13 @@ class AdmissionController:
         summary = f"no license code{version} has {' and '.join(request.options or ())}"
         return build_feature_denial(403, DenialCode.NOT_LICENSED, request.feature, summary)
 
-    def _may_need_quota_claim(self, request: CheckoutRequest, seats: FeatureSeats) -> bool:
-        """Return whether a quota might apply to the request.
+    def _has_license_quota(self, request: CheckoutRequest, seats: FeatureSeats) -> bool:
+        """Return whether the license might require a quota claim for the request.
 
-        That is possible if a policy is installed, if the feature is licensed in several versions
-        or with different options, or if the client asks for a license proof and such seats are
-        counted.
+        That is possible if the feature is licensed in several versions or with different options,
+        or if the client asks for a license proof and such seats are counted.
         """
-        if self._replicated.state.rights.policy or len(seats.versions) > 1:
+        if len(seats.versions) > 1:
             return True
         if request.nonce:
             return self.codes.select_for_request(request).needs_claim
@@ -165,7 +170,11 @@ class AdmissionController:
             )
         fits = old is not None and old.feature == feature and old.count >= request.count
         takes = not fits or bool(seats.excess_seats)
-        has_quota = options.code_filter is not None or self._may_need_quota_claim(request, seats)
+        has_quota = (
+            options.code_filter is not None
+            or self._replicated.state.rights.policy
+            or self._has_license_quota(request, seats)
+        )
         demand = self._claimer.required_claim(request, wanted, claim_id) if has_quota else None
         may_linger = takes and shares and not (is_plain or instead_of or seats.excess_seats)
         linger_group = self._find_linger_group(request, demand) if may_linger else ""

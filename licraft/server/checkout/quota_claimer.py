@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -92,7 +91,7 @@ class QuotaClaimer:
         self._responses = responses
         self._signer = signer
         self._codes = codes
-        self._pinned: Counter[str] = Counter()
+        self._pinned: dict[str, int] = {}
         self._releasing: set[str] = set()
         """The ids whose claims are being released. A new checkout with such an id needs a new
         claim.
@@ -152,7 +151,8 @@ class QuotaClaimer:
 
         The claims are not released as stale until `unpin_claims` is called.
         """
-        self._pinned.update(ids)
+        for id in ids:
+            self._pinned[id] = self._pinned.get(id, 0) + 1
 
     async def commit_claim(
         self,
@@ -224,7 +224,7 @@ class QuotaClaimer:
 
         The releases of one event loop iteration are combined into one command.
         """
-        held = self._state.rights.held
+        held = self._context.replicated.state.rights.held
         for id in ids:
             self.shares.end_use(id)
             if id in held and id not in self._releasing and self._is_claim_stale(id):
