@@ -140,11 +140,11 @@ class TlsTransport:
         return False
 
     def pause_writing(self) -> None:
-        """Tell the protocol that the client is not reading."""
+        """Notify the protocol that the client is not reading."""
         self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        """Tell the protocol that the client is reading again."""
+        """Notify the protocol that the client is reading again."""
         self._protocol.resume_writing()
 
     # Receiving
