@@ -1,7 +1,7 @@
 """Benchmark the failover of 25,000 clients whose server is killed.
 
 Three real servers run at default settings with https. Every client holds a proved seat on the same
-server, and no seat is free. That server is killed. The run goes on until the pool has reclaimed
+server, and no seat is free. That server is killed. The run continues until the pool has reclaimed
 the server's seats, while a newcomer keeps requesting a seat. The exit status is 1 if a seat was
 lost or expired, or if the newcomer got one.
 

@@ -22,8 +22,10 @@ async def fail_over_within(pool: InProcessPool, tokens: list[str], seconds: floa
 
     async def fail_over(number: int, token: str):
         await asyncio.sleep(seconds * number / len(tokens))
-        while (result := await heartbeat_and_confirm(pool, "beta", token)).status == "pending":
+        result = await heartbeat_and_confirm(pool, "beta", token)
+        while result.status == "pending":
             await asyncio.sleep(result.retry_after)
+            result = await heartbeat_and_confirm(pool, "beta", token)
         assert result.status == "adopted"
 
     await asyncio.gather(*(fail_over(*each) for each in enumerate(tokens)))

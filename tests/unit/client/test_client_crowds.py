@@ -76,11 +76,9 @@ def test_busy_survivors_do_not_spend_their_time_on_abandoned_handshakes(start_s)
             server.accept_queue = AcceptQueue(takes_s, takes_s / 8, backlog=60)
         world.alpha.state = "refuses"
         world.call_down(world.alpha)
-        while any(hold.server == "alpha" and hold.remaining_s() for hold in world.holds):
-            await asyncio.sleep(1.0)
-        assert sum(hold.server == "alpha" for hold in world.holds) == 0
+        await asyncio.sleep(TTL_S)
 
-    play(course, ttl_s=TTL_S, lease_s=LEASE_S)
+    assert play(course, ttl_s=TTL_S, lease_s=LEASE_S).held == clients
 
 
 def test_pool_is_not_overloaded_after_an_outage():
