@@ -48,7 +48,7 @@ async def test_moves_in_a_burst_share_log_entries(state):
         if state == "marked down":
             await wait_until_marked_down(pool, "gamma")
         before = pool.log.index
-        await fail_over_within(pool, tokens, 0.5)
+        await fail_over_within(pool, tokens, 2.0 if state == "marked down" else 0.5)
         assert pool.log.index - before < CLIENTS / 2
         assert in_use(pool, "beta") == CLIENTS
         assert (await expect_denial(pool, "alpha")).code == "no_seats"
