@@ -8,7 +8,7 @@ _NULL = {"type": "null"}
 _INT32 = 2**31
 _LITERAL_KEYWORDS = "default", "enum", "example", "examples"
 _JSON_MEDIA_TYPES = "application/json", "application/problem+json"
-_OPENAPI_31_KEYWORDS = "propertyNames", "contentMediaType", "contentSchema"
+_OPENAPI_31_KEYWORDS = "propertyNames", "contentEncoding", "contentMediaType", "contentSchema"
 
 
 def to_openapi_30(document: dict[str, Any]) -> dict[str, Any]:

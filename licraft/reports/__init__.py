@@ -1,8 +1,13 @@
 """Usage reports, computed from a pool's usage log.
 
-`periods` determines a report's time range, `log_events` decodes the log, and `usage_report_builder`
-replays it. `feature_timeline` tracks the seats in use of one feature, `license_history` tracks the
-licensed seats, and `aggregation` sums them by hour, day and month.
+`periods` determines a report's time range, and `log_events` decodes the log. `summarizer` turns a
+run of events into a `log_summary`, which mostly consists of integer `columns` and can be stored.
+`log_replay` passes summaries and events to a report, and `usage_report_builder` collects them in
+`usage_tables`.
+
+`feature_timeline` computes the seats in use and in demand of one feature, with `denied_demand`.
+`license_history` tracks the licensed seats, `aggregation` sums by hour, day and month, and
+`group_usage` sums by user, host or group.
 
 `usage_model` holds the report's data model. `recommendations`, `csv_report` and `html_report`
 render it as sentences, CSV and HTML, with charts from `svg_chart`. `usage_summary` condenses it for

@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from datetime import date, datetime, timedelta, tzinfo
+from collections.abc import Sequence
+from datetime import date, datetime, timedelta
 
-from licraft.reports.feature_timeline import HOUR_MS, DemandHistogram, FeatureTimeline
+import numpy as np
+
+from licraft.reports.columns import Integers
+from licraft.reports.feature_timeline import (
+    HOUR_MS,
+    DemandHistogram,
+    FeatureTimeline,
+    max_by_index,
+    sum_by_index,
+)
 from licraft.reports.license_history import LicensedSeatHistory, prevailing_seat_count
+from licraft.reports.periods import ReportPeriod
 from licraft.reports.recommendations import (
     PeriodDemand,
     estimate_yearly_growth,
@@ -17,23 +26,6 @@ from licraft.reports.recommendations import (
 from licraft.reports.usage_model import PERCENTILES, FeatureUsage, MonthUsageRow, UsageRow
 
 
-@dataclass(frozen=True, slots=True)
-class ReportPeriod:
-    """The time range of a report.
-
-    Hours and days are in the time zone `zone`, or else in the machine's time zone.
-    """
-
-    begin: datetime
-    end: datetime
-    zone: tzinfo | None = None
-
-    @property
-    def length_ms(self) -> int:
-        """The length in milliseconds."""
-        return max(1, round((self.end.timestamp() - self.begin.timestamp()) * 1000))
-
-
 class CalendarAggregator:
     """An aggregator that maps each hour of a report period to its local day, month and weekday."""
 
@@ -41,8 +33,7 @@ class CalendarAggregator:
         begin = period.begin.timestamp()
         self._period = period
         self._length_ms = period.length_ms
-        self._hour_buckets: list[tuple[int, int, int]] = []
-        """For each hour of the period: its day index, its month index and its hour of the week."""
+        buckets: list[tuple[int, int, int]] = []
         self._week_ms = [0] * 168
         self.month_starts_ms: list[int] = []
         """The start of each month, in milliseconds since the period began, and at least 0."""
@@ -56,25 +47,23 @@ class CalendarAggregator:
             if not self.month_starts_ms or day > self._month_days[-1]:
                 self.month_starts_ms.append(number * HOUR_MS)
                 self._month_days.append(day)
-            self._hour_buckets.append(
-                ((at.date() - first).days, len(self.month_starts_ms) - 1, of_week)
-            )
+            buckets.append(((at.date() - first).days, len(self.month_starts_ms) - 1, of_week))
             self._week_ms[of_week] += min(HOUR_MS, period.length_ms - number * HOUR_MS)
+        # For each hour of the period: its day index, its month index and its hour of the week.
+        self._days, self._months, self._week_hours = np.array(buckets, np.int64).T.copy()
 
     def summarize_feature(
-        self, feature: str, use: FeatureTimeline, seats: int | None, licensed: LicensedSeatHistory
+        self,
+        feature: str,
+        use: FeatureTimeline,
+        seats: int | None,
+        licensed: LicensedSeatHistory,
+        offline_ms: int,
     ) -> FeatureUsage:
         """Aggregate one feature's timeline into its entry of the usage report."""
-        week = [0] * 168
-        days = [0] * (self._hour_buckets[-1][0] + 1)
-        for number, hour in use.hours.items():
-            day, _, of_week = self._hour_buckets[number]
-            week[of_week] += hour.seat_ms
-            days[day] = max(days[day], hour.peak)
-        wanted = days.copy()
-        for number, most in use.peak_demand_by_hour.items():
-            day = self._hour_buckets[number][0]
-            wanted[day] = max(wanted[day], most)
+        week = sum_by_index(self._week_hours, use.seat_ms_by_hour, 168).tolist()
+        days = max_by_index(self._days, use.peak_by_hour, self._days.max() + 1)
+        wanted = np.maximum(days, max_by_index(self._days, use.peak_demand_by_hour, len(days)))
         demand, today = use.demand, licensed[0][1]
         enough = _compute_seats_by_percentile(demand)
         whole, months = self._compute_period_demand(use, demand)
@@ -88,18 +77,18 @@ class CalendarAggregator:
             round(use.seat_ms / HOUR_MS, 2),
             use.granted_request_count,
             use.waited,
-            dict(use.denials_by_reason),
+            use.denials_by_reason,
             None if seats is None else max(0, seats - use.peak),
             enough,
             [round(of / (ms or 1), 2) for of, ms in zip(week, self._week_ms, strict=True)],
-            days,
-            round(use.offline_ms / HOUR_MS, 2),
+            days.tolist(),
+            round(offline_ms / HOUR_MS, 2),
             round(use.lingering_ms / HOUR_MS, 2),
             today,
             buy,
             advice,
             self._summarize_by_month(feature, use, licensed),
-            wanted,
+            wanted.tolist(),
             find_busiest_month(whole, months, whole_days).enough,
             growth=estimate_yearly_growth(months),
         )
@@ -137,18 +126,16 @@ class CalendarAggregator:
                 self._month_days, use.months, self.month_starts_ms, ends, strict=True
             )
         ]
-        _add_hourly_usage_to_rows(use, months, lambda hour: self._hour_buckets[hour][1])
-        for month in months:
-            month.wanted = month.peak
-        for number, most in use.peak_demand_by_hour.items():
-            month = months[self._hour_buckets[number][1]]
-            month.wanted = max(month.wanted, most)
+        _fill_usage_rows(use, months, self._months)
+        wanted = max_by_index(self._months, use.peak_demand_by_hour, len(months))
+        for month, most in zip(months, wanted.tolist(), strict=True):
+            month.wanted = max(month.peak, most)
         return months
 
     def summarize_by_hour(self, feature: str, use: FeatureTimeline) -> list[UsageRow]:
         """Return a feature's usage in each of the 24 hours of the day."""
         shares = [UsageRow(feature, f"{hour:02}:00", 0, 0.0, 0, 0) for hour in range(24)]
-        _add_hourly_usage_to_rows(use, shares, lambda hour: self._hour_buckets[hour][2] % 24)
+        _fill_usage_rows(use, shares, self._week_hours % 24)
         return shares
 
 
@@ -156,31 +143,15 @@ def _compute_seats_by_percentile(demand: DemandHistogram) -> dict[str, int]:
     return dict(zip(map(str, PERCENTILES), demand.seats_for_percentiles(PERCENTILES), strict=True))
 
 
-def _add_hourly_usage_to_rows(
-    use: FeatureTimeline, shares: Sequence[UsageRow], row_index: Callable[[int], int]
-) -> None:
-    """Add each hour's usage to a report row, such as the row for its month.
-
-    `shares` is the list of rows, and `row_index(hour)` selects the row.
-    """
-    for number, hour in use.hours.items():
-        share = shares[row_index(number)]
-        share.peak = max(share.peak, hour.peak)
-        share.seat_hours += hour.seat_ms / HOUR_MS
-        share.requests += hour.grants
-    for number, denials in use.denials_by_hour.items():
-        shares[row_index(number)].denied += denials
-    for share in shares:
-        share.seat_hours = round(share.seat_hours, 2)
-
-
-def summarize_usage_row(feature: str, name: str, use: FeatureTimeline) -> UsageRow:
-    """Return the report row for the usage of a feature by one user, host or group."""
-    return UsageRow(
-        feature,
-        name,
-        use.peak,
-        round(use.seat_ms / HOUR_MS, 2),
-        use.granted_request_count,
-        use.denials_by_hour.total(),
-    )
+def _fill_usage_rows(use: FeatureTimeline, shares: Sequence[UsageRow], rows: Integers) -> None:
+    """Total the usage of all hours in the report rows `shares`. `rows` has the row of each hour."""
+    for share, peak, seat_ms, requests, denied in zip(
+        shares,
+        max_by_index(rows, use.peak_by_hour, len(shares)).tolist(),
+        sum_by_index(rows, use.seat_ms_by_hour, len(shares)).tolist(),
+        sum_by_index(rows, use.grants_by_hour, len(shares)).tolist(),
+        sum_by_index(rows, use.denials_by_hour, len(shares)).tolist(),
+        strict=True,
+    ):
+        share.peak, share.seat_hours = peak, round(seat_ms / HOUR_MS, 2)
+        share.requests, share.denied = requests, denied

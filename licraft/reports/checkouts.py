@@ -13,13 +13,21 @@ from collections import defaultdict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import chain
 from operator import attrgetter
 from sys import intern
 
-from licraft.reports.aggregation import ReportPeriod
 from licraft.reports.checkout_rows import CheckoutKind, CheckoutReport, CheckoutRow, CheckoutStatus
-from licraft.reports.log_events import LOOP_WINDOW_MS, LoggedClient, UsageEvent
-from licraft.reports.usage_report_builder import CurrentCheckouts
+from licraft.reports.log_events import (
+    LOOP_WINDOW_MS,
+    CurrentCheckouts,
+    LoggedClient,
+    UsageEvent,
+    unix_ms,
+)
+from licraft.reports.log_replay import SpanningCheckouts
+from licraft.reports.log_summary import LogSummary
+from licraft.reports.periods import ReportPeriod
 from licraft.schema.events import LINGERING
 from licraft.util.user_host_matching import matches_user
 
@@ -133,6 +141,27 @@ class CheckoutHistory:
             else:
                 self._record_outage_or_log_gap(line)
         return line.time if line else None
+
+    def list_tracked_ids(self) -> Iterable[str]:
+        """Return the IDs of the checkouts that are not final in the log, or held in the pool."""
+        return chain(self._grants, self._histories, self._live)
+
+    def can_use_summary(self, summary: LogSummary) -> bool:
+        """Return whether the report can do without the events of a summary's plain checkouts.
+
+        A summary lacks the details for a row, so it must be outside the period.
+        """
+        begin_ms = self._period.begin_ms - LOOP_WINDOW_MS
+        end_ms = self._period.begin_ms + self._period.length_ms + LOOP_WINDOW_MS
+        return (summary.first_ms > end_ms or summary.last_ms < begin_ms) and all(
+            unix_ms(times[-1]) < summary.first_ms for times in self._reclaims.values()
+        )
+
+    def process_summary(
+        self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
+    ) -> None:
+        """Process the other `events` of a summary. Its plain checkouts are outside the period."""
+        self.process_events(events)
 
     def build_report(self, now: datetime, damaged: int = 0) -> CheckoutReport:
         """Return the report. Call this after processing all events up to `now`.

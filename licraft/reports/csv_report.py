@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from functools import cache
 
 from licraft.reports.recommendations import forecast_next_year
 from licraft.reports.usage_model import PERCENTILES, UsageReport, usage_row_cells
@@ -61,7 +62,14 @@ def render_usage_csv(report: UsageReport) -> str:
 
 def format_csv(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:
     """Format a header row and data rows as CSV (RFC 4180)."""
-    return "".join(map(format_csv_row, [heads, *rows]))
+    format_text = cache(_format_cell)  # A long report repeats the same few thousand names.
+    lines = [
+        ",".join(
+            ["" if v is None else format_text(v) if isinstance(v, str) else str(v) for v in row]
+        )
+        for row in [heads, *rows]
+    ]
+    return "\r\n".join(lines) + "\r\n"
 
 
 def format_csv_row(values: Iterable[object]) -> str:

@@ -2,62 +2,75 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
 from datetime import UTC, datetime
+from itertools import count
 
-from licraft.reports.aggregation import ReportPeriod
+import numpy as np
+
 from licraft.reports.csv_report import format_csv
-from licraft.reports.log_events import LoggedClient, UsageEvent
-from licraft.reports.periods import last_included_day
-from licraft.reports.usage_report_builder import denied_request_time_ms
+from licraft.reports.periods import ReportPeriod, last_included_day
+from licraft.reports.usage_tables import UsageTables
 from licraft.schema.usage_report import DeniedAsker, DeniedDays
 
 MAX_LISTED = 1000
-_MAX_TRACKED = 100_000
-"""The maximum number of groups held in memory. Further denials only add to the total."""
 _CSV_COLUMNS = ("feature", "user", "host", "reason", "times", "first", "last", "text", "help")
 
 
-class DenialReportBuilder:
-    """A collector of the denials in a period, grouped by feature, user, host and reason."""
+def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays:
+    """Return the denials in `period`, with the most frequently denied requesters first.
 
-    def __init__(self, period: ReportPeriod) -> None:
-        self._period = period
-        self._begin_ms = round(period.begin.timestamp() * 1000)
-        self._length_ms = period.length_ms
-        self._groups: dict[tuple[str, str, str, str], DeniedAsker] = {}
-        self._total = 0
-
-    def observe_events(self, lines: Iterable[UsageEvent]) -> Iterator[UsageEvent]:
-        """Yield all events unchanged, recording the denials among them."""
-        for line in lines:
-            if line.kind == "denied":
-                self._record_denial(line)
-            yield line
-
-    def build_report(self) -> DeniedDays:
-        """Return the report, with the most frequently denied requesters first."""
-        askers = sorted(self._groups.values(), key=lambda asker: (-asker.times, asker.first))
-        del askers[MAX_LISTED:]
-        rows = ([getattr(asker, head) for head in _CSV_COLUMNS] for asker in askers)
-        first, last = self._period.begin.date(), last_included_day(self._period.end)
-        return DeniedDays(
-            str(first), str(last), self._total, askers, format_csv(_CSV_COLUMNS, rows)
+    The period must be within the period of `tables`.
+    """
+    features, reasons = sorted(tables.features), list(tables.reasons)
+    numbers = defaultdict[tuple[str, str], int](count().__next__)
+    people = np.fromiter((numbers[who[:2]] for who in tables.list_requesters()), np.int64)
+    names = list(numbers)
+    groups = [np.empty((0, 8), np.int64)]
+    for feature, name in enumerate(features):
+        denials = tables.read_denials(name)
+        asked = denials.asked + tables.begin_ms
+        rows = np.flatnonzero(
+            (asked >= period.begin_ms) & (asked - period.length_ms < period.begin_ms)
         )
+        keys = people[denials.client[rows]] * len(reasons) + denials.reason[rows]
+        order = np.argsort(keys)
+        keys, rows = keys[order], rows[order]
+        starts = np.flatnonzero(np.diff(keys, prepend=-1))
+        columns = (
+            np.add.reduceat(denials.times[rows], starts),
+            np.minimum.reduceat(asked[rows], starts) // 1000,
+            np.minimum.reduceat(denials.number[rows], starts),
+            np.maximum.reduceat(asked[rows], starts) // 1000,
+            np.maximum.reduceat(denials.number[rows], starts),
+            np.full(len(starts), feature),
+            people[denials.client[rows[starts]]],
+            denials.reason[rows[starts]],
+        )
+        groups.append(np.column_stack(columns))
+    table = np.concatenate(groups)
+    totals, first_times, first_numbers, _, last_numbers = table.T[:5]
+    listed = np.lexsort((first_numbers, first_times, -totals))[:MAX_LISTED]
+    messages = tables.read_denial_messages(last_numbers[listed].tolist())
 
-    def _record_denial(self, line: UsageEvent) -> None:
-        asked = denied_request_time_ms(line, int(line.time.timestamp() * 1000))
-        if not 0 <= asked - self._begin_ms < self._length_ms:
-            return
-        self._total += line.times
-        time = datetime.fromtimestamp(asked // 1000, UTC).astimezone(self._period.zone).isoformat()
-        client = line.client or LoggedClient()
-        key = line.feature, client.user, client.host, line.reason
-        asker = self._groups.get(key)
-        if asker is None:
-            if len(self._groups) >= _MAX_TRACKED:
-                return
-            asker = self._groups[key] = DeniedAsker(*key, 0, time, time, "", "")
-        asker.times += line.times
-        asker.first, asker.last = min(asker.first, time), max(asker.last, time)
-        asker.text, asker.help = line.text, line.help
+    def format_time(seconds: int) -> str:
+        return datetime.fromtimestamp(seconds, UTC).astimezone(period.zone).isoformat()
+
+    askers = [
+        DeniedAsker(
+            features[feature],
+            names[person][0],
+            names[person][1],
+            reasons[reason],
+            times,
+            format_time(first),
+            format_time(last),
+            *messages[last_number],
+        )
+        for times, first, _, last, last_number, feature, person, reason in table[listed].tolist()
+    ]
+    csv = format_csv(
+        _CSV_COLUMNS, ([getattr(one, head) for head in _CSV_COLUMNS] for one in askers)
+    )
+    first_day, last_day = period.begin.date(), last_included_day(period.end)
+    return DeniedDays(str(first_day), str(last_day), int(totals.sum()), askers, csv)

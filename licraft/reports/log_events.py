@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import datetime
 from heapq import merge
 from itertools import chain
@@ -19,6 +20,9 @@ LOOP_WINDOW_MS = 10_000
 
 The windows are aligned to the Unix epoch.
 """
+END_KINDS = ("returned", "expired", "revoked")
+_MAX_NUMBER = 2**31
+"""Larger numbers are damage, and would overflow the 64-bit sums of a report."""
 _PAGE = 4096
 
 
@@ -30,7 +34,7 @@ class LoggedClient(Struct, gc=False):
     app: str = ""
 
 
-class UsageEvent(Struct, gc=False):
+class UsageEvent(Struct, gc=False, omit_defaults=True):
     """The fields of a logged event that reports need. `PoolEvent` documents each field."""
 
     id: str
@@ -46,10 +50,27 @@ class UsageEvent(Struct, gc=False):
     text: str = ""
     help: str = ""
     seconds: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
-    place: Annotated[int, Meta(ge=0)] = 0
-    times: Annotated[int, Meta(ge=1)] = 1
+    place: Annotated[int, Meta(ge=0, le=_MAX_NUMBER)] = 0
+    times: Annotated[int, Meta(ge=1, le=_MAX_NUMBER)] = 1
     licensed: dict[str, SeatChange] | None = None
     asker: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CurrentCheckouts:
+    """The checkouts that the pool currently has, by ID, each represented as a grant event.
+
+    `as_of` gives the time at which each server listed its checkouts, or None if it did not respond.
+    Offline checkouts have no server.
+    """
+
+    as_of: Mapping[str, datetime | None]
+    checkouts: Mapping[str, UsageEvent]
+
+
+def unix_ms(time: datetime) -> int:
+    """Return a time in whole milliseconds since the Unix epoch."""
+    return int(time.timestamp() * 1000)
 
 
 _decoder = msgspec.json.Decoder(UsageEvent)

@@ -2,10 +2,33 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from datetime import date, datetime, timedelta, tzinfo
 
 EARLIEST_DATE = date(2000, 1, 1)
 _DEFAULT_DAYS = 30
+
+
+@dataclass(frozen=True, slots=True)
+class ReportPeriod:
+    """The time range of a report.
+
+    Hours and days are in the time zone `zone`, or else in the machine's time zone.
+    """
+
+    begin: datetime
+    end: datetime
+    zone: tzinfo | None = None
+
+    @property
+    def begin_ms(self) -> int:
+        """The start in milliseconds since the Unix epoch."""
+        return round(self.begin.timestamp() * 1000)
+
+    @property
+    def length_ms(self) -> int:
+        """The length in milliseconds."""
+        return max(1, round((self.end.timestamp() - self.begin.timestamp()) * 1000))
 
 
 def default_first_day(end: datetime, by: str) -> date:

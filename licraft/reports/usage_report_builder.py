@@ -1,55 +1,44 @@
-"""Computation of a usage report by replaying a pool's events for a period."""
+"""Computation of a usage report from a pool's events and their summaries.
+
+There is one computation: events that have no stored summary are summarized first. The rows of each
+summary go to `UsageTables`. Its other events are replayed here, which adds the checkouts that span
+several summaries, moved between servers, or have no recorded start or end.
+"""
 
 from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass
+from collections import Counter
+from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta
+from itertools import chain, islice, pairwise
 from operator import itemgetter
 
-from licraft.reports.aggregation import CalendarAggregator, ReportPeriod, summarize_usage_row
-from licraft.reports.feature_timeline import AggregatedCheckouts, DenialStreak, FeatureTimeline
+from licraft.reports.aggregation import CalendarAggregator
+from licraft.reports.denied_demand import DeniedDemandEstimator
+from licraft.reports.feature_timeline import FeatureTimeline, median_duration_ms
+from licraft.reports.group_usage import GroupingKey, NameUnifier, summarize_groups
 from licraft.reports.license_history import LicenseChangeLog
-from licraft.reports.log_events import LoggedClient, UsageEvent
+from licraft.reports.log_events import END_KINDS, CurrentCheckouts, UsageEvent, unix_ms
+from licraft.reports.log_replay import (
+    BATCH_EVENTS,
+    NO_CHECKOUTS,
+    SpanningCheckouts,
+    decode_other_events,
+)
+from licraft.reports.log_summary import LogSummary
+from licraft.reports.periods import ReportPeriod
+from licraft.reports.summarizer import summarize_events, wait_ms
 from licraft.reports.usage_model import UsageReport, UsageRow
-from licraft.schema.events import LINGERING
-from licraft.util.user_host_matching import user_host_key
+from licraft.reports.usage_tables import UsageTables
 
-_ENDS = ("returned", "expired", "revoked")
-_NOBODY = LoggedClient()
 _MAX_FEATURES_IN_NOTE = 5
 _LISTING_LAG = timedelta(seconds=5)
 """How out of date a server's list of its current checkouts may be."""
 
-MIN_WAIT_S = 1.0
-"""The shortest delay that is reported as waiting for a seat.
-
-A shorter delay is just the time that a server takes to borrow seats from a peer.
-"""
-
-DENIAL_DELAY_S = 3.0
-"""The delay after which a denial is logged, if no server has granted the request by then."""
-
 MAX_OPEN_CHECKOUTS = 500_000
 """Above this many open checkouts, those whose end was lost are closed to free memory."""
-
-_RequesterKey = tuple[str, str, str]
-GroupingKey = Callable[[LoggedClient], str]
-NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
-
-
-@dataclass(frozen=True, slots=True)
-class CurrentCheckouts:
-    """The checkouts that the pool currently has, by ID, each represented as a grant event.
-
-    `as_of` gives the time at which each server listed its checkouts, or None if it did not respond.
-    Offline checkouts have no server.
-    """
-
-    as_of: Mapping[str, datetime | None]
-    checkouts: Mapping[str, UsageEvent]
 
 
 class UsageReportBuilder:
@@ -70,18 +59,19 @@ class UsageReportBuilder:
         pool currently has; without it, only the log is used.
         """
         self._period = period
-        self._begin_ms = period.begin.timestamp() * 1000
+        self._begin_ms = period.begin_ms
         self._feature = feature
         self._group_by = group_by
         self._unify_names = unify_names
         self._held = held
+        self._held_checkouts = held.checkouts if held else {}
         self._ended: set[str] = set()
         self._open: dict[str, UsageEvent] = {}
         """The grants whose end has not been seen yet. Offline checkouts have no server."""
         self._offline: dict[str, int] = {}
         """The time at which each offline checkout went offline."""
-        self._denied: dict[_RequesterKey, DenialStreak] = {}
-        """The consecutive denials of each requester that has not been granted seats since."""
+        self._offline_ms: Counter[str] = Counter()
+        """The total seat time that each feature spent checked out for offline use."""
         self._missed: dict[str, int] = {}
         """The time of the latest log gap for each server."""
         self._last_activity: UsageEvent | None = None
@@ -91,8 +81,7 @@ class UsageReportBuilder:
 
         Each is paired with the time of the pool's last activity before it.
         """
-        self._timelines: dict[str, FeatureTimeline] = {}
-        self._group_timelines: dict[tuple[str, str], FeatureTimeline] = {}
+        self.tables = UsageTables(period)
         self.licensed = LicenseChangeLog()
         self._missing = 0
         self.gaps: list[str] = []
@@ -100,35 +89,46 @@ class UsageReportBuilder:
 
     def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
         """Process events in approximate time order, and return the time of the last one."""
-        held = self._held.checkouts if self._held else {}
-        begun, denied, begin_ms = self._open, self._denied, self._begin_ms
-        line = None
-        for line in lines:
-            if self._feature and line.feature not in ("", self._feature):
+        lines, last = iter(lines), None
+        while batch := list(islice(lines, BATCH_EVENTS)):
+            last = batch[-1].time
+            cuts = []
+            if self._may_exceed_open_limit(len(batch)):
+                cuts = [number for number, line in enumerate(batch, 1) if line.kind == "missed"]
+            for first, after in pairwise(sorted({0, *cuts, len(batch)})):
+                events = batch[first:after]
+                ids = {line.checkout for line in events}
+                known = (self._open.keys() & ids) | (self._held_checkouts.keys() & ids)
+                summary = summarize_events(events, known)
+                self.process_summary(summary, decode_other_events(summary), NO_CHECKOUTS)
+        return last
+
+    def list_tracked_ids(self) -> Iterable[str]:
+        """Return the IDs of the checkouts that are open in the log or held in the pool."""
+        return chain(self._open, self._held_checkouts)
+
+    def can_use_summary(self, summary: LogSummary) -> bool:
+        """Return whether the report can do without the events of a summary's plain checkouts."""
+        return not (summary.has_gaps and self._may_exceed_open_limit(summary.event_count))
+
+    def process_summary(
+        self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
+    ) -> None:
+        """Process a summary, its other `events`, and the checkouts that end in the next one."""
+        self.tables.add_summary(summary, spanning)
+        for line in events:
+            if not self._is_selected(line.feature):
                 continue
             if line.kind == "granted":
-                if line.checkout in begun:
-                    self._process_duplicate_grant(begun[line.checkout], line)
-                begun[line.checkout] = line
-                if denied and (streak := denied.pop(_requester_key(line), None)):
-                    streak.until = self._ms_since_period_start(line.time)
-            elif line.kind in _ENDS:
-                if held and line.checkout in held:
-                    self._ended.add(line.checkout)
-                end = int(line.time.timestamp() * 1000 - begin_ms)
-                grant = begun.pop(line.checkout, None)
-                if grant is not None:
-                    self._close_checkout(grant, end)
-                else:
-                    start = end - int(line.seconds * 1000)
-                    self._add_to_timelines(line, start, start, end)
-            elif line.kind == "summed":
-                self._add_aggregated_checkouts(line)
-            else:
+                if line.checkout in self._open:
+                    self._process_duplicate_grant(self._open[line.checkout], line)
+                self._open[line.checkout] = line
+            elif line.kind in END_KINDS:
+                self._process_end(line)
+            elif line.kind != "summed":  # Its totals are in the summary's rows.
                 self._dispatch_event_by_kind(line, self._ms_since_period_start(line.time))
                 continue
             self._last_activity = line
-        return line.time if line else None
 
     def build_report(
         self,
@@ -149,14 +149,18 @@ class UsageReportBuilder:
         notes = self.gaps.copy()
         seats, licensed = seats or {}, licensed or {}
         calendar = CalendarAggregator(self._period)
-        names = {*self._timelines, *(name for name in seats if self._feature in ("", name))}
+        estimator = DeniedDemandEstimator(self.tables)
+        used = [name for name in self.tables.features if self._is_selected(name)]
+        names = sorted({*used, *(name for name in seats if self._feature in ("", name))})
         features = []
         shares: list[UsageRow] = []
-        for name in sorted(names):
-            use = self._timelines.pop(name, None) or FeatureTimeline(self._period.length_ms)
-            use.compute_usage_and_demand(calendar.month_starts_ms)
+        for name in names:
+            use = FeatureTimeline(self.tables, name, calendar.month_starts_ms, estimator)
             history = self.licensed.history_for(name, licensed.get(name))
-            features.append(calendar.summarize_feature(name, use, seats.get(name), history))
+            offline_ms = self._offline_ms[name]
+            features.append(
+                calendar.summarize_feature(name, use, seats.get(name), history, offline_ms)
+            )
             if by == "hour":
                 shares += calendar.summarize_by_hour(name, use)
             elif by == "month":
@@ -167,14 +171,8 @@ class UsageReportBuilder:
             )
             text = "their peak is from a time with a larger license, or with an overdraft"
             notes.append(f"{which}: SEATS shows today's count; {text}")
-        if self._unify_names is not None:
-            self._merge_equivalent_names(self._unify_names)
-        while self._group_timelines:
-            (name, whose), use = self._group_timelines.popitem()
-            use.compute_usage_and_demand()
-            shares.append(summarize_usage_row(name, whose, use))
-        if by not in ("hour", "month"):
-            shares.sort(key=lambda s: (s.feature, -s.seat_hours, -s.requests, -s.denied, s.name))
+        if self._group_by is not None:
+            shares += summarize_groups(self.tables, names, self._group_by, self._unify_names)
         return UsageReport(
             self._period.begin.isoformat(timespec="seconds"),
             self._period.end.isoformat(timespec="seconds"),
@@ -187,6 +185,26 @@ class UsageReportBuilder:
 
     # -- event handlers -----------------------------------------------------------------------
 
+    def _may_exceed_open_limit(self, event_count: int) -> bool:
+        """Return whether a gap among the next events may close the checkouts with a lost end.
+
+        That needs the exact state at the gap, so no summary may extend past it.
+        """
+        return len(self._open) + event_count > MAX_OPEN_CHECKOUTS
+
+    def _is_selected(self, feature: str) -> bool:
+        return not self._feature or feature in ("", self._feature)
+
+    def _process_end(self, line: UsageEvent) -> None:
+        if line.checkout in self._held_checkouts:
+            self._ended.add(line.checkout)
+        end = self._ms_since_period_start(line.time)
+        grant = self._open.pop(line.checkout, None)
+        if grant is not None:
+            self._close_checkout(grant, end)
+        else:
+            self.tables.add_checkout(line, end - int(line.seconds * 1000), end)
+
     def _process_duplicate_grant(self, known: UsageEvent, line: UsageEvent) -> None:
         """Process a grant for a checkout ID that is already open."""
         if known.kind == "granted":  # The end of the earlier checkout was not logged.
@@ -195,9 +213,7 @@ class UsageReportBuilder:
             line.server = known.server
 
     def _dispatch_event_by_kind(self, line: UsageEvent, now: int) -> None:
-        if line.kind == "denied":
-            self._process_denial(line, denied_request_time_ms(line, now))
-        elif line.kind in ("moved", "adopted"):
+        if line.kind in ("moved", "adopted"):
             self._process_checkout_move(line)
         elif line.kind == "server" and self._last_activity is not None:
             interruption = now, self._ms_since_period_start(self._last_activity.time)
@@ -244,46 +260,13 @@ class UsageReportBuilder:
             self._offline[line.checkout] = 0
         self._close_checkout(grant, now)
 
-    def _process_denial(self, line: UsageEvent, asked: int) -> None:
-        if self._group_by is not None:
-            self._get_group_timeline(line).add_denials(asked, line.reason, line.times)
-        use = self._get_feature_timeline(line.feature)
-        if use.add_denials(asked, line.reason, line.times) and line.reason == "no_seats":
-            asker = _requester_key(line)
-            streak = self._denied.get(asker)
-            if streak is None:
-                streak = self._denied[asker] = DenialStreak()
-                use.denial_streaks.append(streak)
-            streak.count = max(streak.count, line.count)
-            streak.times.append(asked)
-
     def _close_checkout(self, grant: UsageEvent, end: int) -> None:
         """Add a checkout that has ended to the statistics."""
-        if self._offline and (since := self._offline.pop(grant.checkout, None)) is not None:
-            self._get_feature_timeline(grant.feature).add_offline_time(since, end, grant.count)
-        start = asked = int(grant.time.timestamp() * 1000 - self._begin_ms)
-        if grant.seconds >= MIN_WAIT_S:
-            asked -= int(grant.seconds * 1000)
-        self._add_to_timelines(grant, asked, start, end)
-
-    def _add_to_timelines(self, grant: UsageEvent, asked: int, start: int, end: int) -> None:
-        uses = [self._timelines.get(grant.feature) or self._get_feature_timeline(grant.feature)]
-        if self._group_by is not None:
-            uses.append(self._get_group_timeline(grant))
-        for use in uses:
-            if grant.checkout.startswith(LINGERING):
-                use.add_lingering_seats(start, end, grant.count)
-            else:
-                use.add_checkout(asked, start, end, grant.count)
-
-    def _add_aggregated_checkouts(self, line: UsageEvent) -> None:
-        held_ms = round(line.seconds * 1000)
-        summed = AggregatedCheckouts(
-            self._ms_since_period_start(line.time), line.times, line.count, held_ms, line.place
-        )
-        self._get_feature_timeline(line.feature).add_aggregated_checkouts(summed)
-        if self._group_by is not None:
-            self._get_group_timeline(line).add_aggregated_checkouts(summed)
+        if (since := self._offline.pop(grant.checkout, None)) is not None:
+            offline_ms = min(end, self.tables.length_ms) - max(since, 0)
+            self._offline_ms[grant.feature] += grant.count * max(0, offline_ms)
+        start = self._ms_since_period_start(grant.time)
+        self.tables.add_checkout(grant, start, end, wait_ms(grant))
 
     def _close_checkouts_with_lost_end(self) -> None:
         """Close checkouts whose end was not logged.
@@ -293,10 +276,7 @@ class UsageReportBuilder:
         """
         over = [id for id, grant in self._open.items() if not self._is_still_held(id, grant)]
         features = {self._open[id].feature for id in over}
-        usual = {
-            feature: self._get_feature_timeline(feature).median_duration_ms()
-            for feature in features
-        }
+        usual = {feature: median_duration_ms(self.tables, feature) for feature in features}
         for id in over:
             grant = self._open.pop(id)
             usual_end = self._ms_since_period_start(grant.time) + usual[grant.feature]
@@ -324,8 +304,7 @@ class UsageReportBuilder:
         Those that are still held count as in use until the end of the report's period.
         """
         self._close_checkouts_with_lost_end()
-        held = self._held.checkouts if self._held else {}
-        for id, grant in held.items():
+        for id, grant in self._held_checkouts.items():
             if id not in self._ended and self._feature in ("", grant.feature):
                 self._open.setdefault(id, grant)
                 if not grant.server:
@@ -348,46 +327,5 @@ class UsageReportBuilder:
         listed_at = held.as_of[grant.server]
         return listed_at is None or grant.time > listed_at - _LISTING_LAG
 
-    def _get_feature_timeline(self, feature: str) -> FeatureTimeline:
-        use = self._timelines.get(feature)
-        if use is None:
-            use = self._timelines[feature] = FeatureTimeline(self._period.length_ms)
-        return use
-
-    def _get_group_timeline(self, line: UsageEvent) -> FeatureTimeline:
-        assert self._group_by is not None
-        key = line.feature, self._group_by(line.client or _NOBODY)
-        use = self._group_timelines.get(key)
-        if use is None:
-            use = self._group_timelines[key] = FeatureTimeline(self._period.length_ms)
-        return use
-
-    def _merge_equivalent_names(self, unify_names: NameUnifier) -> None:
-        """Merge the timelines that belong to different spellings of the same user or host."""
-        names = unify_names({name for _, name in self._group_timelines})
-        for feature, name in [key for key in self._group_timelines if names[key[1]] != key[1]]:
-            use = self._group_timelines.pop((feature, name))
-            known = self._group_timelines.setdefault((feature, names[name]), use)
-            if known is not use:
-                known.merge(use)
-
     def _ms_since_period_start(self, time: datetime) -> int:
-        return int(time.timestamp() * 1000 - self._begin_ms)
-
-
-def denied_request_time_ms(denial: UsageEvent, logged_ms: int) -> int:
-    """Return when a denied request was made, given the time at which its denial was logged."""
-    return logged_ms - int((denial.seconds + DENIAL_DELAY_S) * 1000)
-
-
-def _requester_key(line: UsageEvent) -> _RequesterKey:
-    """Return a key that identifies an event's feature and requester (a user on a host).
-
-    If the requester is unknown, the key is unique to the event.
-    """
-    if line.asker:
-        return line.feature, "", line.asker
-    who = line.client
-    if who is None or not (who.user or who.host):
-        return line.feature, "", line.id
-    return line.feature, *user_host_key(who.user, who.host)
+        return unix_ms(time) - self._begin_ms

@@ -9,10 +9,9 @@ from collections.abc import Callable
 from datetime import timedelta
 from itertools import pairwise
 
-from licraft.reports.aggregation import ReportPeriod
 from licraft.reports.feature_timeline import HOUR_MS
 from licraft.reports.license_history import LicensedSeatHistory, prevailing_seat_count
-from licraft.reports.periods import last_included_day, start_of_day
+from licraft.reports.periods import ReportPeriod, last_included_day, start_of_day
 from licraft.reports.recommendations import MIN_DAYS, format_recommendation
 from licraft.reports.svg_chart import MAX_DAILY_BARS
 from licraft.reports.usage_model import FeatureUsage, UsageReport

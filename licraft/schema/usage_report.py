@@ -1,4 +1,4 @@
-"""Response bodies of `GET /v1/usage/report`, a one-page summary of seat usage."""
+"""Response bodies of `GET /v1/usage/report` and `GET /v1/usage/summaries`."""
 
 from __future__ import annotations
 
@@ -74,3 +74,10 @@ class Counting(Struct):
 
     done: float
     behind: int
+
+
+class UsageLogFile(Struct):
+    """A file of a server's usage log, with the summary that `licraft report` reads instead."""
+
+    file: str
+    summary: bytes

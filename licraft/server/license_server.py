@@ -325,6 +325,7 @@ class LicenseServer:
         self.activity.usage_log.tick()
         self.activity.usage_backfill.tick(status)
         self.admin.history.tick()
+        self.admin.usage_reports.tick()
         if has_lease:
             self.admin.ldap.tick()
         self.scheduler.update_idle_state()

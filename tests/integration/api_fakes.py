@@ -172,7 +172,11 @@ class FakeLicenseServer:
         denials = MagicMock(list_recent=self.latest_denials)
         self.activity = SimpleNamespace(
             denials=denials,
-            usage_log=SimpleNamespace(read=self.usage),
+            usage_log=SimpleNamespace(
+                read=self.usage,
+                read_summaries=self._events,
+                read_file=lambda _, *bounds: self.usage(*bounds),
+            ),
             usage_backfill=SimpleNamespace(restore_part=self.restore_usage),
         )
         self.read_barrier = SimpleNamespace(wait=lambda: asyncio.sleep(0))

@@ -9,10 +9,9 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from licraft.reports.aggregation import ReportPeriod
 from licraft.reports.checkouts import CheckoutHistory
-from licraft.reports.log_events import LoggedClient, UsageEvent
-from licraft.reports.usage_report_builder import CurrentCheckouts
+from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent
+from licraft.reports.periods import ReportPeriod
 
 ZERO = datetime(2026, 11, 2, tzinfo=UTC)
 SERVERS = ("alpha", "beta", "gamma")

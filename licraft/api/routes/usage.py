@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import AsyncIterator, Mapping
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
@@ -11,7 +12,9 @@ from licraft.api.route_declaration import Parameter, Route
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.events import PoolEvent
 from licraft.schema.history import History
-from licraft.schema.usage_report import Counting, UseSheet
+from licraft.schema.problems import Problem
+from licraft.schema.usage_report import Counting, UsageLogFile, UseSheet
+from licraft.server.license_server import LicenseServer
 
 _Hours = Annotated[str, Meta(pattern=r"^([1-9]|1[0-9]|2[0-4])$(?!\n)")]
 _Time = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]{5,15}Z)?$(?!\n)")]
@@ -19,6 +22,14 @@ _Time = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}(T[0-9:.]{5,15}
 _Span = Literal["7d", "30d", "12m", "18m", "yesterday"]
 _Day = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$(?!\n)")]
 _Zone = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_+/-]{1,64}$(?!\n)")]
+_File = Annotated[str, Meta(min_length=1, max_length=256)]
+
+
+def _read_usage_log(
+    server: LicenseServer, _: None, parameters: Mapping[str, str]
+) -> AsyncIterator[bytes] | Problem:
+    log, bounds = server.activity.usage_log, (parameters.get("from", ""), parameters.get("to", ""))
+    return log.read_file(parameters["file"], *bounds) if "file" in parameters else log.read(*bounds)
 
 
 ROUTES: tuple[Route, ...] = (
@@ -41,15 +52,34 @@ ROUTES: tuple[Route, ...] = (
         path="/v1/usage",
         access=AccessLevel.ADMIN,
         summary="Download the whole pool's usage log, one `PoolEvent` per line",
-        handler=lambda server, _, parameters: server.activity.usage_log.read(
-            parameters.get("from", ""), parameters.get("to", "")
-        ),
+        handler=_read_usage_log,
         responses={200: PoolEvent},
         problems={},
         parameters=(
             Parameter("from", "query", _Time, "Events from this time on", "2026-11-01"),
             Parameter("to", "query", _Time, "Events before this time", "2026-12-01"),
+            Parameter(
+                "file",
+                "query",
+                _File,
+                "Only the events in this file, as named by `/v1/usage/summaries`",
+                "alpha/usage-000012-2026-11-21",
+            ),
         ),
+        media_type="application/x-ndjson",
+    ),
+    Route(
+        name="usage_summaries",
+        method="GET",
+        path="/v1/usage/summaries",
+        access=AccessLevel.ADMIN,
+        summary="Download the summaries of the usage log, one `UsageLogFile` per line",
+        handler=lambda server, _, parameters: server.activity.usage_log.read_summaries(
+            parameters.get("from", "")
+        ),
+        responses={200: UsageLogFile},
+        problems={},
+        parameters=(Parameter("from", "query", _Time, "Events from this time on", "2026-11-01"),),
         media_type="application/x-ndjson",
     ),
     Route(
@@ -105,12 +135,15 @@ FIELD_DESCRIPTIONS = {
     "DeniedAsker.first": "The time of the first denial, in the report's time zone",
     "DeniedAsker.last": "The time of the last denial",
     "DeniedAsker.text": "The message of the last denial",
+    "UsageLogFile.file": "The name with which `/v1/usage?file=` returns the file's events",
+    "UsageLogFile.summary": "An internal format, in Base64; empty if the events must be read",
     "Counting.done": "The fraction of the usage log that has been read, from 0 to 1",
     "Counting.behind": "The number of reports queued ahead of this one",
 }
 """The OpenAPI descriptions of the usage report's fields. `openapi_schemas` has all others."""
 
 EXAMPLES: dict[str, Any] = {
+    "UsageLogFile": {"file": "alpha/usage-000012-2026-11-21", "summary": ""},
     "Counting": {"done": 0.4, "behind": 0},
     "UseSheet": {
         "server": "alpha",

@@ -8,6 +8,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import repeat
 from operator import attrgetter
 from typing import Literal, NamedTuple, TypeVar
 
@@ -72,6 +73,13 @@ class TableColumn(NamedTuple):
         blank = " " * (self.width - _display_width(text))
         return blank + text if self.numeric else text + blank
 
+    def pad_cells(self) -> Iterable[str]:
+        """Pad the heading and all texts to the width of the column."""
+        texts = [self.name, *self.texts]
+        if not "".join(texts).isascii():
+            return map(self.pad_cell, texts)
+        return map(str.rjust if self.numeric else str.ljust, texts, repeat(self.width))
+
 
 def lay_out_columns(
     columns: Columns[T], rows: Iterable[T], missing: str = "-"
@@ -84,10 +92,13 @@ def lay_out_columns(
     found = []
     for name, value_of in columns.items():
         values = [value_of(row) for row in items]
-        texts = [
-            missing if value is None else sanitize_for_terminal(str(value)) for value in values
-        ]
-        width = max(map(_display_width, [name, *texts]))
+        texts = [missing if value is None else str(value) for value in values]
+        whole = "".join(texts)  # One check per column, since a report can have 100,000 rows.
+        if not whole.isprintable():
+            texts = list(map(sanitize_for_terminal, texts))
+        width = max(
+            _display_width(name), *map(len if whole.isascii() else _display_width, texts), 0
+        )
         found.append(TableColumn(name, texts, _is_numeric_column(values), width))
     return found
 
@@ -113,8 +124,7 @@ def fit_columns(
 
 def format_table_lines(columns: Sequence[TableColumn]) -> list[str]:
     """Return the lines of a table, starting with the headings."""
-    rows = zip(*([column.name, *column.texts] for column in columns), strict=True)
-    return ["  ".join(map(TableColumn.pad_cell, columns, row)) for row in rows]
+    return list(map("  ".join, zip(*(column.pad_cells() for column in columns), strict=True)))
 
 
 def print_table(columns: Columns[T], rows: Iterable[T], optional: Sequence[str] = ()) -> None:
@@ -172,8 +182,8 @@ def _display_width(text: str) -> int:
 
 def _is_numeric_column(column: Sequence[object]) -> bool:
     """Return whether all values in a column are numbers, ignoring missing values."""
-    known = [value for value in column if value is not None]
-    return all(isinstance(value, int | float) for value in known) and bool(known or not column)
+    known = set(map(type, column)) - {type(None)}
+    return all(issubclass(kind, int | float) for kind in known) and bool(known or not column)
 
 
 _COLORS = {

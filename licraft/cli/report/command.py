@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from datetime import date, datetime
+from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -13,6 +15,8 @@ from licraft.cli.common.errors import CommandError
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import (
     Columns,
+    format_table_lines,
+    lay_out_columns,
     print_json,
     print_message,
     print_table,
@@ -28,6 +32,7 @@ if TYPE_CHECKING:
     from licraft.reports.log_events import LoggedClient
     from licraft.reports.usage_model import FeatureUsage, MonthUsageRow, UsageReport, UsageRow
 
+_MAX_COLORED_ROWS = 1000
 _NAME_NORMALIZERS = {"user": canonical_user_names, "host": canonical_host_names}
 
 USAGE_COLUMNS: Columns[FeatureUsage] = {
@@ -72,6 +77,9 @@ _csv_option = click.option("--csv", "as_csv", is_flag=True, help="Print CSV, for
 @click.group()
 def report() -> None:
     """Report past usage and how many seats you need."""
+    from licraft.reports.log_summary import SINGLE_THREADED_NUMPY
+
+    os.environ.update(SINGLE_THREADED_NUMPY)
 
 
 @report.command()
@@ -245,13 +253,19 @@ def _build_usage_report(
 ) -> UsageReport:
     """Read the usage log from the pool or from local directories, and compute the report."""
     from licraft.cli.report.usage_logs import (
-        feed_log_in_batches,
         fetch_logs_from_pool,
         load_logs_from_directories,
+        replay_logs,
+        run_with_progress,
     )
-    from licraft.reports.aggregation import ReportPeriod
     from licraft.reports.log_events import UsageLogReader
-    from licraft.reports.periods import default_first_day, floor_to_hour, period_end, start_of_day
+    from licraft.reports.periods import (
+        ReportPeriod,
+        default_first_day,
+        floor_to_hour,
+        period_end,
+        start_of_day,
+    )
     from licraft.reports.usage_report_builder import UsageReportBuilder
 
     now = datetime.now().astimezone()
@@ -270,7 +284,7 @@ def _build_usage_report(
     period = ReportPeriod(max(begin, begun), end)
     usage = UsageReportBuilder(period, feature, name_of, logs.held, _NAME_NORMALIZERS.get(by))
     lines = UsageLogReader()
-    feed_log_in_batches(usage.process_events, lines.read(logs.logs), period)
+    run_with_progress(replay_logs(logs, usage, lines), period)
     found = usage.build_report(by, logs.seats, lines.damaged, logs.licensed)
     if feature and not found.features:
         raise UnknownFeature(f"{feature}: nobody has used it, and the pool does not have it")
@@ -312,7 +326,7 @@ def _print_usage_report(found: UsageReport) -> None:
         print_table(MONTH_COLUMNS, [month for use in found.features for month in use.months])
     elif found.by:
         click.echo()
-        print_table(_build_usage_breakdown_columns(found.by), found.shares)
+        _print_breakdown(found.by, found.shares)
 
 
 def _print_feature_usage(use: FeatureUsage) -> None:
@@ -333,12 +347,17 @@ def _print_feature_usage(use: FeatureUsage) -> None:
             click.echo(f"{name}  " + "".join("#" if n == 10 else str(n or ".") for n in tenths))
 
 
-def _build_usage_breakdown_columns(by: str) -> Columns[UsageRow]:
-    return {
-        "FEATURE": lambda share: share.feature,
+def _print_breakdown(by: str, shares: list[UsageRow]) -> None:
+    """Print the usage by user, host, group or hour. A long table is plain even on a terminal."""
+    columns: Columns[UsageRow] = {
+        "FEATURE": attrgetter("feature"),
         by.upper(): lambda share: share.name or "-",
-        "PEAK": lambda share: share.peak,
-        "SEAT-HOURS": lambda share: share.seat_hours,
-        "REQUESTS": lambda share: share.requests,
-        "DENIED": lambda share: share.denied,
+        "PEAK": attrgetter("peak"),
+        "SEAT-HOURS": attrgetter("seat_hours"),
+        "REQUESTS": attrgetter("requests"),
+        "DENIED": attrgetter("denied"),
     }
+    if len(shares) <= _MAX_COLORED_ROWS:
+        print_table(columns, shares)
+    else:
+        click.echo("\n".join(format_table_lines(lay_out_columns(columns, shares))))

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import takewhile
 from pathlib import Path
 
 import click
@@ -14,16 +15,22 @@ from licraft.cli.common.options import PoolOptions
 from licraft.cli.report.time_options import PartialDateTime
 from licraft.cli.report.usage_logs import (
     UsageLogs,
-    feed_log_in_batches,
     fetch_logs_from_pool,
     load_logs_from_directories,
+    replay_logs,
+    run_with_progress,
 )
 from licraft.errors import UnknownFeature
-from licraft.reports.aggregation import ReportPeriod
 from licraft.reports.checkout_rows import CheckoutReport
 from licraft.reports.checkouts import CheckoutHistory
-from licraft.reports.log_events import UsageEvent, UsageLogReader
-from licraft.reports.periods import EARLIEST_DATE, default_first_day, period_end, start_of_day
+from licraft.reports.log_events import UsageLogReader
+from licraft.reports.periods import (
+    EARLIEST_DATE,
+    ReportPeriod,
+    default_first_day,
+    period_end,
+    start_of_day,
+)
 
 _SECOND = timedelta(seconds=1)
 _LOOK_BACK = timedelta(days=7)
@@ -102,7 +109,7 @@ def list_checkouts(
                 found := _build_checkout_report(logs, period, selection, is_whole=False)
             ) is not None:
                 return found
-            logs.logs.clear()  # Close that download: a server sends only two at a time.
+            del logs  # Close that download: a server sends only two at a time.
             logs = fetch_logs_from_pool(pool, start_of_day(EARLIEST_DATE))
     found = _build_checkout_report(logs, period, selection, is_whole=True)
     assert found is not None
@@ -127,10 +134,8 @@ def _build_checkout_report(
     def is_enough() -> bool:
         return is_whole or not history.needs_earlier_events
 
-    def follow(batch: Iterable[UsageEvent]) -> datetime | None:
-        return history.process_events(batch) if is_enough() else None
-
-    feed_log_in_batches(follow, lines.read(logs.logs), ReportPeriod(logs.begin, logs.end))
+    steps = takewhile(lambda _: is_enough(), replay_logs(logs, history, lines))
+    run_with_progress(steps, ReportPeriod(logs.begin, logs.end))
     found = history.build_report(logs.end, lines.damaged)
     feature = selection.feature
     is_unknown = feature and not history.has_checkouts and feature not in (logs.seats or {})

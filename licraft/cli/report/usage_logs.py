@@ -3,26 +3,30 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import urlencode
+
+import msgspec
 
 from licraft.cli.common.checkout_paging import fetch_checkouts
 from licraft.cli.common.errors import CommandError
 from licraft.cli.common.messages import is_stderr_terminal
 from licraft.cli.common.options import PoolOptions
 from licraft.errors import Denied, LicraftError, PoolUnavailable
-from licraft.reports.aggregation import ReportPeriod
-from licraft.reports.log_events import UsageEvent, UsageLogReader
-from licraft.reports.usage_report_builder import CurrentCheckouts
+from licraft.reports.log_events import CurrentCheckouts, UsageLogReader
+from licraft.reports.log_summary import LogPart
+from licraft.reports.periods import ReportPeriod
 from licraft.schema.checkouts import AuthorizationList
+from licraft.schema.usage_report import UsageLogFile
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 
 if TYPE_CHECKING:
     from licraft.client import Client
+    from licraft.reports.log_replay import ReportBuilder
     from licraft.schema.offline import OfflineView
 
 _RESPONSE_TIMEOUT_S = 120.0
@@ -30,9 +34,8 @@ _RESPONSE_TIMEOUT_S = 120.0
 wait.
 """
 
-_BATCH_SIZE = 20_000
 _CONNECT_TIMEOUT_S = 5.0
-_CHUNK_BYTES = 64 * 1024
+_CHUNK_BYTES = 1024 * 1024
 _TAIL_LINES = 100
 """The number of lines read from the end of a log, since the very last lines may be corrupt."""
 
@@ -43,6 +46,7 @@ class UsageLogs:
 
     `begin` and `end` delimit the time that the logs cover. `held` contains the pool's open
     checkouts. `seats` has the seats in service and `licensed` the licensed seats, both by feature.
+    If there is only one log, `parts` may hold the same lines as `logs`, with summaries.
     """
 
     begin: datetime
@@ -51,11 +55,13 @@ class UsageLogs:
     held: CurrentCheckouts | None = None
     seats: Mapping[str, int] | None = None
     licensed: Mapping[str, int] | None = None
+    parts: Iterable[LogPart] | None = None
 
 
 def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
     """Open the usage logs in copies of servers' `usage` directories."""
     from licraft.server.usage.log_files import UsageFiles, list_usage_files, read_time_range
+    from licraft.server.usage.log_parts import read_log_parts
 
     times = []
     logs: list[Iterable[bytes]] = []
@@ -76,7 +82,9 @@ def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
             )
         times += known
         logs.append(read_time_range(found, "", ""))
-    return UsageLogs(min(times), max(times), logs)
+    # Several logs are merged event by event, because each may lack events that another one has.
+    parts = read_log_parts(found) if len(logs) == 1 else None
+    return UsageLogs(min(times), max(times), logs, parts=parts)
 
 
 def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
@@ -110,22 +118,24 @@ def fetch_longest_log(pool: PoolOptions, begin: datetime) -> UsageLogs:
     if not begun:
         raise PoolUnavailable("; ".join(errors))
     url = min(begun, key=begun.__getitem__)
-    log = _stream_log_lines(pool, url, begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"))
-    return UsageLogs(begun[url], now, [log])
+    since = begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    log = _stream_log_lines(pool, url, since)
+    return UsageLogs(begun[url], now, [log], parts=_fetch_log_parts(pool, url, since))
 
 
-def feed_log_in_batches(
-    consume: Callable[[Iterable[UsageEvent]], datetime | None],
-    lines: Iterator[UsageEvent],
-    period: ReportPeriod,
-) -> None:
-    """Pass the `lines` of a usage log to the callback `consume` in batches.
+def replay_logs(logs: UsageLogs, builder: ReportBuilder, reader: UsageLogReader) -> Iterator[float]:
+    """Pass the logs to `builder` step by step, and yield the Unix time that each step reaches."""
+    from licraft.reports.log_replay import replay_events, replay_log
 
-    Stop early if `consume` returns None. Progress is shown on a terminal.
-    """
+    if logs.parts is not None:
+        return replay_log(logs.parts, reader, builder)
+    return replay_events(reader.read(logs.logs), builder)
+
+
+def run_with_progress(times: Iterable[float], period: ReportPeriod) -> None:
+    """Run the steps from `replay_logs`. Progress is shown on a terminal."""
     gc.disable()  # The collector would scan millions of events that contain no cycles.
     try:
-        times = iter(lambda: consume(islice(lines, _BATCH_SIZE)), None)
         if not is_stderr_terminal():
             for _ in times:
                 pass
@@ -136,7 +146,7 @@ def feed_log_in_batches(
         with Progress(console=Console(stderr=True), transient=True) as progress:
             task = progress.add_task("Reading the usage log", total=period.length_ms / 1000)
             for time in times:
-                progress.update(task, completed=(time - period.begin).total_seconds())
+                progress.update(task, completed=time - period.begin.timestamp())
     finally:
         gc.enable()
 
@@ -152,18 +162,38 @@ def _fetch_offline_checkouts(client: Client) -> list[OfflineView]:
         return []
 
 
+def _fetch_log_parts(pool: PoolOptions, url: str, begin: str) -> Iterator[LogPart]:
+    """Download the summaries of one server's usage log. Events are downloaded only when read."""
+    from licraft.server.usage.summary_files import decode_summary
+
+    decode = msgspec.json.Decoder(UsageLogFile).decode_lines
+    try:
+        # Finish this download before starting another: a server sends only two at a time.
+        listing = _stream_lines(pool, url, "/v1/usage/summaries", {"from": begin})
+        files = [(f.file, decode_summary(f.summary)) for lines in listing for f in decode(lines)]
+    except (LicraftError, msgspec.MsgspecError):
+        files = []  # Earlier releases have no summaries. Any other error recurs below.
+    if not any(stored for _, stored in files):
+        yield LogPart(_stream_log_lines(pool, url, begin))
+        return
+    for name, stored in files:
+        lines = _stream_lines(pool, url, "/v1/usage", {"from": begin, "file": name})
+        yield LogPart(lines, stored.summary, stored.damaged) if stored else LogPart(lines)
+
+
 def _stream_log_lines(pool: PoolOptions, url: str, begin: str) -> Iterator[bytes]:
-    """Stream one server's usage log in chunks of whole lines.
+    return _stream_lines(pool, url, "/v1/usage", {"from": begin} if begin else {})
+
+
+def _stream_lines(pool: PoolOptions, url: str, path: str, query: dict[str, str]) -> Iterator[bytes]:
+    """Stream a response from one server in chunks of whole lines.
 
     Raise PoolUnavailable on failure.
     """
-    from urllib.parse import quote
-
     from licraft.server.usage.log_files import split_into_whole_line_chunks
 
-    return split_into_whole_line_chunks(
-        stream_response_body(pool, url, "/v1/usage" + (f"?from={quote(begin)}" if begin else ""))
-    )
+    target = f"{path}?{urlencode(query)}" if query else path
+    return split_into_whole_line_chunks(stream_response_body(pool, url, target))
 
 
 def stream_response_body(pool: PoolOptions, url: str, path: str) -> Iterator[bytes]:

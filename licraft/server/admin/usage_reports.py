@@ -1,14 +1,15 @@
 """Handler for usage reports, which are computed one at a time in a child process.
 
-A one-year report takes up to a minute of CPU time. In the server process that would delay checkouts
-and lease renewals, even in a separate thread. The thread used here only waits for the child's
-output.
+A one-year report takes seconds of CPU time, or a minute if the log has no summaries yet. In the
+server process that would delay checkouts and lease renewals, even in a separate thread. The thread
+used here only waits for the child's output. Between reports, the child builds missing summaries.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import subprocess
 import sys
 from collections import deque
@@ -23,6 +24,7 @@ import msgspec
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import ProposalError
+from licraft.reports.log_summary import SINGLE_THREADED_NUMPY
 from licraft.reports.periods import EARLIEST_DATE, default_first_day
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.events import EventKind
@@ -30,10 +32,16 @@ from licraft.schema.offline import OfflineList
 from licraft.schema.problems import Problem
 from licraft.schema.usage_report import Counting
 from licraft.server.admin.views import PoolViews
+from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
-from licraft.server.usage import report_worker
-from licraft.server.usage.report_worker import ReportDateRange, ReportJob
+from licraft.server.usage.report_jobs import (
+    EXIT_OUT_OF_MEMORY,
+    ReportDateRange,
+    ReportJob,
+    SummaryJob,
+)
+from licraft.server.usage.summary_files import list_unsummarized_files, remove_orphaned_summaries
 from licraft.server.usage.usage_log import UsageLog
 
 log = logging.getLogger(__name__)
@@ -46,7 +54,10 @@ REPORT_TIMEOUT_S = 900.0
 MOST_OPEN, MOST_KEPT = 4, 8
 KEPT_S, KEPT_TIMES = 30.0, 30
 """A report is cached for 30 times as long as it took to compute, so repeat requests are cheap."""
-COMMAND = (sys.executable, "-m", report_worker.__name__)
+COMMAND = (sys.executable, "-m", "licraft.server.usage.report_worker")
+FIRST_SUMMARY_CHECK_S, SUMMARY_CHECK_S, SUMMARY_RETRY_S = 5.0, 60.0, 3600.0
+MIN_BACKLOG_BYTES, MIN_BACKLOG_FILES = 1 << 20, 8
+"""A report reads a smaller backlog of files without summaries faster than a process can start."""
 _PACKAGES = Path(__file__).parents[3]
 """The child's working directory, from which it imports this same licraft, even if it is not
 installed.
@@ -66,12 +77,12 @@ class _CachedReport:
 
 
 class _ReportProcess:
-    """The child process that computes one usage report."""
+    """The child process that runs one job."""
 
     def __init__(self) -> None:
         self.progress = 0.0
         self._process: subprocess.Popen[bytes] | None = None
-        self._ended = False
+        self.is_killed = False
 
     def run(self, job: bytes) -> tuple[int, bytes]:
         """Run a job in a child process, and return its exit status and last line of output.
@@ -80,10 +91,15 @@ class _ReportProcess:
         """
         pipe, last = subprocess.PIPE, b""
         with subprocess.Popen(
-            COMMAND, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, cwd=_PACKAGES
+            COMMAND,
+            stdin=pipe,
+            stdout=pipe,
+            stderr=subprocess.STDOUT,
+            cwd=_PACKAGES,
+            env=os.environ | SINGLE_THREADED_NUMPY,
         ) as process:
             self._process = process
-            if self._ended:
+            if self.is_killed:
                 process.kill()
             assert process.stdin is not None
             assert process.stdout is not None
@@ -96,7 +112,7 @@ class _ReportProcess:
 
     def kill(self) -> None:
         """Kill the process, even if it is still being started."""
-        self._ended = True
+        self.is_killed = True
         if self._process is not None:
             self._process.kill()
 
@@ -123,6 +139,12 @@ class UsageReportService:
         self._lock = asyncio.Lock()
         self._child = _ReportProcess()
         self._licenses: deque[bytes] = deque(maxlen=_LICENSES)
+        self._directory = (context.config.data_dir / "usage").absolute()
+        self._summary_timer = IntervalTimer(SUMMARY_CHECK_S, context.now() + FIRST_SUMMARY_CHECK_S)
+        self._summary_child = _ReportProcess()
+        self._failed_files: set[Path] = set()
+        """The log files that got no summary in the last attempt, for example on a full disk."""
+        self._retry_timer = IntervalTimer(SUMMARY_RETRY_S)
         events.listeners.append(self._record_license_event)
 
     async def get_report(
@@ -153,11 +175,47 @@ class UsageReportService:
         behind = self._pending_tasks().index(task)
         return 202, Counting(0.0 if behind else self._child.progress, behind)
 
+    def tick(self) -> None:
+        """Start to bring the summaries of the usage log up to date, if that is due."""
+        tasks = self._context.tasks
+        if self._summary_timer.start_if_due(self._context.now()) and not tasks.is_running(self):
+            tasks.start(self._update_summaries(), self)
+
     def close(self) -> None:
         """Cancel all pending reports and kill the child process."""
         for task in self._pending_tasks():
             task.cancel()
         self._child.kill()
+        self._summary_child.kill()
+
+    async def _update_summaries(self) -> None:
+        if self._retry_timer.start_if_due(self._context.now()):
+            self._failed_files.clear()
+        try:
+            backlog = await asyncio.to_thread(self._tidy_and_list_backlog)
+            if not backlog or self._pending_tasks():
+                return
+            async with self._lock:
+                self._summary_child = child = _ReportProcess()
+                job = msgspec.json.encode(SummaryJob(list(map(str, backlog))))
+                status, last = await asyncio.to_thread(child.run, job)
+            if child.is_killed:
+                return
+            if status:
+                why = last[:200].decode(errors="replace") or f"status {status}"
+                log.error("cannot summarize the usage log, so reports are slower: %s", why)
+            left = await asyncio.to_thread(list_unsummarized_files, self._directory)
+            self._failed_files.update(set(backlog).intersection(left))
+        except OSError as fault:
+            log.info("cannot summarize the usage log, will retry: %s", fault)
+
+    def _tidy_and_list_backlog(self) -> list[Path]:
+        """Delete orphaned summaries, and return the log files to summarize now, newest first."""
+        remove_orphaned_summaries(self._directory)
+        missing = reversed(list_unsummarized_files(self._directory))
+        backlog = [path for path in missing if path not in self._failed_files]
+        size = sum(path.stat().st_size for path in backlog)
+        return backlog if size >= MIN_BACKLOG_BYTES or len(backlog) >= MIN_BACKLOG_FILES else []
 
     def _record_license_event(self, told: StoredEvent) -> None:
         if told.event.kind is EventKind.LICENSE:
@@ -174,6 +232,7 @@ class UsageReportService:
                 del self._reports[key]
 
     async def _compute_report(self, key: tuple[ReportDateRange, int]) -> ReportResult:
+        self._summary_child.kill()  # The report comes first, and builds any summaries it needs.
         async with self._lock:
             begun_s = self._context.now()
             self._child = child = _ReportProcess()
@@ -192,7 +251,7 @@ class UsageReportService:
             finally:
                 child.kill()
                 self._reports[key].kept_until_s = self._context.now() + KEPT_S
-        if status == report_worker.EXIT_OUT_OF_MEMORY:
+        if status == EXIT_OUT_OF_MEMORY:
             return self._log_failure_and_build_error(
                 f"it needs too much memory; {_WORKAROUND_HINT}"
             )
@@ -219,7 +278,7 @@ class UsageReportService:
         return ReportJob(
             days,
             context.name,
-            str((context.config.data_dir / "usage").absolute()),
+            str(self._directory),
             now_s,
             {seats.feature: seats.deployed for seats in features},
             {seats.feature: seats.entitled for seats in features},

@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from licraft.reports.log_events import LoggedClient, UsageEvent
-from licraft.reports.usage_report_builder import CurrentCheckouts
+from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.offline import OfflineView
 

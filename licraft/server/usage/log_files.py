@@ -4,7 +4,8 @@ Lines are appended to the newest file, and older files are compressed.
 
 Each file is named after its sequence number and its first day, such as
 `usage-000012-2026-11-21.jsonl.gz`, so the files for a date range can be found and copied by name.
-Files that predate the server's own first event are in the subdirectory `earlier`.
+Files that predate the server's own first event are in the subdirectory `earlier`. A file is
+deleted together with its summary (see `summary_files`).
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import shutil
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import pairwise
 from pathlib import Path
 from typing import IO
@@ -32,6 +34,7 @@ RESERVE_BYTES = 256 * 1024 * 1024
 """The disk space that is left free, because the server stops if it cannot write its other files."""
 BLOCK_BYTES = 512 * 1024
 EARLIER = "earlier"
+SUMMARY_SUFFIX = ".summary"
 
 _NAME = re.compile(r"usage-([0-9]{6,9})-([0-9]{4}-[0-9]{2}-[0-9]{2})\.jsonl(\.gz)?")
 _TIME = b'"time":"'
@@ -75,7 +78,7 @@ class UsageFiles:
         if (
             self._newest is None
             or self._complete_bytes >= self._file_bytes
-            or (self._daily and _first_day(self._newest) < _line_timestamp(lines[0])[:_DAY_CHARS])
+            or (self._daily and _first_day(self._newest) < line_timestamp(lines[0])[:_DAY_CHARS])
         ):
             self._start_new_file(lines[0])
         assert self._newest is not None
@@ -106,7 +109,7 @@ class UsageFiles:
         for path in list_usage_files(self._directory):
             if _first_day(path) >= day or _last_day(path) >= day:
                 break
-            path.unlink(missing_ok=True)
+            _delete_with_summary(path)
 
     def _resume_newest_file(self) -> None:
         """Continue the newest file, discarding a partially written final line."""
@@ -123,14 +126,14 @@ class UsageFiles:
         files = list_usage_files(self._directory)
         number = 1 + (_file_number(files[-1]) if files else 0)
         self._newest = (
-            self._directory / f"usage-{number:06}-{_line_timestamp(line)[:_DAY_CHARS]}.jsonl"
+            self._directory / f"usage-{number:06}-{line_timestamp(line)[:_DAY_CHARS]}.jsonl"
         )
         self._complete_bytes = 0
         kept = self._file_bytes
         for path in reversed(files):
             kept += path.stat().st_size
             if kept > self._max_bytes:
-                path.unlink()
+                _delete_with_summary(path)
             elif path.suffix != ".gz":
                 _compress_file(path)
 
@@ -149,7 +152,7 @@ def list_usage_files(directory: Path) -> list[Path]:
 
 def first_event_time(directory: Path) -> str:
     """Return the timestamp of the first event in a usage log directory, or "" if none."""
-    return _line_timestamp(next(filter(None, read_time_range(directory, "", "")), b""))
+    return line_timestamp(next(filter(None, read_time_range(directory, "", "")), b""))
 
 
 def read_blocks(path: Path) -> Iterator[bytes]:
@@ -176,11 +179,51 @@ def split_into_whole_line_chunks(parts: Iterable[bytes]) -> Iterator[bytes]:
         rest += part[end:]
 
 
-def read_time_range(directory: Path, begin: str, end: str) -> Iterator[bytes]:
-    """Read the lines of the events from `begin` up to `end`, in blocks.
+@dataclass(frozen=True, slots=True)
+class SelectedFile:
+    """A log file, and the range of timestamps that is read from it."""
+
+    path: Path
+    name: str
+    """The path within the log directory, without the suffixes, which change with compression."""
+    is_newest: bool
+    bounds: tuple[str, str] | None
+    """None if the names of the files show that the whole file is within the range."""
+
+    def includes(self, timestamp: str) -> bool:
+        """Return whether a line of the file with this timestamp is selected."""
+        return self.bounds is None or self.bounds[0] <= timestamp < self.bounds[1]
+
+    def ends_before_selection(self, last_timestamp: str) -> bool:
+        """Return whether no line is selected, given the file's highest timestamp."""
+        return self.bounds is not None and last_timestamp < self.bounds[0]
+
+    def read(self) -> Iterator[bytes]:
+        """Read the selected lines in blocks.
+
+        An unreadable file produces a `missed` event that reports the error.
+        """
+        try:
+            if self.bounds is None:
+                yield from read_blocks(self.path)
+                return
+            begin, end = self.bounds
+            for block in read_blocks(self.path):
+                lines = block.splitlines(keepends=True)
+                yield b"".join([line for line in lines if begin <= line_timestamp(line) < end])
+        except FileNotFoundError:
+            return  # The oldest file was deleted in the meantime to stay within the size limit.
+        except OSError as fault:
+            text = f"{self.path.name} cannot be read: {fault.strerror}"
+            event = PoolEvent("", f"{_first_day(self.path)}T00:00:00Z", EventKind.MISSED, "", text)
+            yield msgspec.json.encode(event) + b"\n"
+
+
+def select_files(directory: Path, begin: str, end: str) -> Iterator[SelectedFile]:
+    """Yield the files that may have events from `begin` up to `end`.
 
     An empty timestamp means no bound. Only the files at either end of the range are filtered line
-    by line. An unreadable file produces a `missed` event that reports the error.
+    by line.
     """
     begin, end = begin.rstrip("Z"), end.rstrip("Z") or "~"
     files = list_usage_files(directory)
@@ -188,23 +231,23 @@ def read_time_range(directory: Path, begin: str, end: str) -> Iterator[bytes]:
     for path, (first, last) in zip(files, pairwise([*days, "~"]), strict=True):
         if last < begin[:_DAY_CHARS] or first > end:
             continue
-        within = first > begin and last < end[:_DAY_CHARS]
-        try:
-            for block in read_blocks(path):
-                if within:
-                    yield block
-                else:
-                    lines = block.splitlines(keepends=True)
-                    yield b"".join([line for line in lines if begin <= _line_timestamp(line) < end])
-        except FileNotFoundError:
-            continue  # The oldest file was deleted in the meantime to stay within the size limit.
-        except OSError as fault:
-            text = f"{path.name} cannot be read: {fault.strerror}"
-            event = PoolEvent("", f"{first}T00:00:00Z", EventKind.MISSED, "", text)
-            yield msgspec.json.encode(event) + b"\n"
+        within = (first > begin and last < end[:_DAY_CHARS]) or (begin, end) == ("", "~")
+        name = path.relative_to(directory).as_posix().partition(".")[0]
+        yield SelectedFile(path, name, path is files[-1], None if within else (begin, end))
 
 
-def _line_timestamp(line: bytes) -> str:
+def read_time_range(directory: Path, begin: str, end: str) -> Iterator[bytes]:
+    """Read the lines of the events from `begin` up to `end`, in blocks. See `select_files`."""
+    for file in select_files(directory, begin, end):
+        yield from file.read()
+
+
+def summary_path(log: Path) -> Path:
+    """Return the path of a log file's summary, which is the same after the file is compressed."""
+    return log.with_name(log.name.partition(".")[0] + SUMMARY_SUFFIX)
+
+
+def line_timestamp(line: bytes) -> str:
     """Extract the timestamp from an event's JSON line without parsing the line."""
     begin = line.find(_TIME) + len(_TIME)
     return line[begin : line.find(b'"', begin)].decode("ascii", "replace")
@@ -224,7 +267,7 @@ def _last_day(path: Path) -> str:
     with suppress(OSError):
         for block in read_blocks(path):
             last = block
-    return _line_timestamp(last.splitlines()[-1])[:_DAY_CHARS] if last else _first_day(path)
+    return line_timestamp(last.splitlines()[-1])[:_DAY_CHARS] if last else _first_day(path)
 
 
 def _open_log_file(path: Path) -> IO[bytes] | gzip.GzipFile:
@@ -235,6 +278,12 @@ def _open_log_file(path: Path) -> IO[bytes] | gzip.GzipFile:
         except FileNotFoundError:
             path = path.with_name(f"{path.name}.gz")
     return gzip.open(path, "rb")
+
+
+def _delete_with_summary(path: Path) -> None:
+    # In this order, a process that is writing the summary notices that it has to delete it.
+    path.unlink(missing_ok=True)
+    summary_path(path).unlink(missing_ok=True)
 
 
 def _compress_file(path: Path) -> None:

@@ -1,7 +1,8 @@
 """The child process that computes a usage report, so that checkouts are not delayed.
 
 The process reads a `ReportJob` from standard input. It periodically prints its progress as a
-fraction, one per line, and finally prints the report (a `UseSheet`) as one line of JSON.
+fraction, one per line, and finally prints the report (a `UseSheet`) as one line of JSON. For a
+`SummaryJob`, it stores summaries and prints nothing.
 """
 
 from __future__ import annotations
@@ -12,63 +13,29 @@ import resource
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from datetime import date, datetime
-from itertools import islice
+from datetime import datetime
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import msgspec
 
-from licraft.reports.aggregation import ReportPeriod
 from licraft.reports.csv_report import render_usage_csv
-from licraft.reports.denials import DenialReportBuilder
+from licraft.reports.denials import build_denial_report
 from licraft.reports.log_events import UsageLogReader
-from licraft.reports.periods import floor_to_hour, period_end, start_of_day
+from licraft.reports.log_replay import replay_log
+from licraft.reports.periods import ReportPeriod, floor_to_hour, period_end, start_of_day
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.reports.usage_summary import UsageSummaryBuilder
-from licraft.schema.checkouts import AuthorizationList
-from licraft.schema.offline import OfflineView
 from licraft.schema.usage_report import UseSheet
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.log_files import read_time_range
+from licraft.server.usage.log_parts import load_or_build_summary, read_log_parts
+from licraft.server.usage.report_jobs import EXIT_OUT_OF_MEMORY, ReportJob, SummaryJob
 from licraft.util.clock import format_timestamp
 
 MEMORY_LIMIT_BYTES = 1 << 30
 CPU_LIMIT_S = 600
-EXIT_OUT_OF_MEMORY = 3
-"""The exit status when the report exceeds the memory limit."""
 _NICE = 10
-_BATCH = 50_000
-
-
-class ReportDateRange(msgspec.Struct, frozen=True):
-    """The date range of a usage report.
-
-    The dates are in the time zone `zone`, or in the machine's time zone if `zone` is empty.
-    """
-
-    first: date
-    last: date
-    zone: str
-    denials_of: date | None
-    """The single day for which denials are listed, or None to list the denials of all days."""
-
-
-class ReportJob(msgspec.Struct):
-    """The report process's input: the date range, and data that only the server has."""
-
-    days: ReportDateRange
-    server: str
-    folder: str
-    now_s: float
-    seats: dict[str, int]
-    licensed: dict[str, int]
-    listed: AuthorizationList | None
-    offline: list[OfflineView]
-    licenses: list[bytes]
-    """The latest license events, which reach the usage log only after a few seconds."""
-    trouble: list[str]
-    """Problems with the usage log. If there are any, the log may be missing the latest events."""
 
 
 def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseSheet:
@@ -105,12 +72,10 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
     denied = period
     if day := days.denials_of:
         denied = ReportPeriod(max(start_of_day(day, zone), begun), period_end(day, now, zone), zone)
-    denials, log = DenialReportBuilder(denied), UsageLogReader()
-    lines = denials.observe_events(
-        log.read([read_time_range(folder, format_timestamp(begin.timestamp()), "")])
-    )
-    while time := usage.process_events(islice(lines, _BATCH)):
-        on_progress((time - period.begin) / max(now - period.begin, time.resolution))
+    log, begin_s = UsageLogReader(), period.begin.timestamp()
+    parts = read_log_parts(folder, format_timestamp(begin.timestamp()))
+    for reached_s in replay_log(parts, log, usage):
+        on_progress((reached_s - begin_s) / max(job.now_s - begin_s, 1.0))
     usage.process_events(log.read([job.licenses]))
     report = usage.build_report("", job.seats, log.damaged, job.licensed)
     sheet = UsageSummaryBuilder(period)
@@ -120,7 +85,7 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
         sheet.summarize_features(report, usage.licensed.history_for),
     )
     found.csv = render_usage_csv(report)
-    found.denials = denials.build_report() if denied.begin < denied.end else None
+    found.denials = build_denial_report(usage.tables, denied) if denied.begin < denied.end else None
     return found
 
 
@@ -144,11 +109,15 @@ def _limit_own_resources() -> None:
 
 
 def main() -> None:
-    """Read a job from standard input, compute the report, and write it to standard output."""
+    """Read a job from standard input, run it, and write any report to standard output."""
     _limit_own_resources()
     gc.disable()  # The collector would scan millions of events that contain no cycles.
-    job = msgspec.json.decode(sys.stdin.buffer.read(), type=ReportJob)
+    job = msgspec.json.Decoder(ReportJob | SummaryJob).decode(sys.stdin.buffer.read())
     try:
+        if isinstance(job, SummaryJob):
+            for file in job.files:
+                load_or_build_summary(Path(file))
+            return
         found = compute_report(job, lambda done: print(f"{min(max(done, 0), 1):.2f}", flush=True))
         sys.stdout.buffer.write(msgspec.json.encode(found) + b"\n")
     except MemoryError:

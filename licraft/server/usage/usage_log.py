@@ -19,13 +19,16 @@ from pathlib import Path
 import msgspec
 
 from licraft.alerts.alerts import make_alert
+from licraft.core.command_outcomes import DenialCode
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.schema.pool import Concern
+from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import is_public_id, with_public_id
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.usage.anonymize import EventAnonymizer
-from licraft.server.usage.log_files import UsageFiles, read_time_range
+from licraft.server.usage.log_files import UsageFiles, read_time_range, select_files
 from licraft.server.usage.repeated_checkouts import RepeatedCheckoutSummarizer
+from licraft.server.usage.summary_files import export_summaries
 from licraft.system.task_error_logging import log_task_failure
 
 log = logging.getLogger(__name__)
@@ -134,13 +137,32 @@ class UsageLog:
             await self._write_new_events()
         await self._write_new_events(flush=True)
 
-    async def read(self, begin: str, end: str) -> AsyncIterator[bytes]:
+    def read(self, begin: str, end: str) -> AsyncIterator[bytes]:
         """Yield the lines of the events from `begin` up to `end`, in batches.
 
         An empty timestamp means no bound. If `MAX_READERS` reads are in progress, this waits for
         one of them to finish.
         """
-        # Include the latest events. After a failed write, the retry keeps its own schedule.
+        return self._stream(read_time_range(self._directory, begin, end))
+
+    def read_summaries(self, begin: str) -> AsyncIterator[bytes]:
+        """Yield a `UsageLogFile` as a line of JSON for each file with events from `begin` on."""
+        return self._stream(export_summaries(self._directory, begin, f"{self._events.server}/"))
+
+    def read_file(self, name: str, begin: str, end: str) -> AsyncIterator[bytes] | Problem:
+        """Like `read`, but only for one of the files that `read_summaries` has listed."""
+        server, _, name = name.partition("/")
+        if server != self._events.server:  # A load balancer may have picked another server.
+            detail = (
+                f"the file belongs to the usage log of {server}: send the request to that server"
+            )
+            return Problem(400, DenialCode.INVALID_REQUEST, detail, field="file")
+        files = select_files(self._directory, begin, end)
+        return self._stream(block for file in files if file.name == name for block in file.read())
+
+    async def _stream(self, batches: Iterator[bytes]) -> AsyncIterator[bytes]:
+        """Write the latest events, then yield `batches`, which are read in a thread."""
+        # After a failed write, the retry keeps its own schedule.
         if self._writing is not None:
             await asyncio.wait([self._writing])
         if self._writing is None and not self._alert:
@@ -149,7 +171,6 @@ class UsageLog:
             )
             await asyncio.wait([self._writing])
         async with self._readers:
-            batches = read_time_range(self._directory, begin, end)
             while (batch := await asyncio.to_thread(next, batches, None)) is not None:
                 if batch:
                     yield batch

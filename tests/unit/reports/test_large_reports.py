@@ -3,8 +3,8 @@
 from datetime import UTC, datetime, timedelta
 
 from benchmarks.usage_report import BEGIN_S, FEATURES, write_usage_log
-from licraft.reports.aggregation import ReportPeriod
 from licraft.reports.log_events import UsageLogReader
+from licraft.reports.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.server.usage.log_files import read_time_range
 

@@ -5,13 +5,10 @@ from datetime import UTC, datetime, timedelta
 import msgspec
 import pytest
 
-from licraft.reports.aggregation import ReportPeriod
-from licraft.reports.log_events import LoggedClient, UsageEvent, UsageLogReader
-from licraft.reports.usage_report_builder import (
-    DENIAL_DELAY_S,
-    CurrentCheckouts,
-    UsageReportBuilder,
-)
+from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent, UsageLogReader
+from licraft.reports.periods import ReportPeriod
+from licraft.reports.summarizer import DENIAL_DELAY_S
+from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.server.events.denials import SETTLE_S
 from licraft.util.user_host_matching import canonical_host_names, canonical_user_names
 

@@ -1,0 +1,98 @@
+"""The usage of each feature by user, host or group."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import repeat
+
+import numpy as np
+
+from licraft.reports.columns import Integers
+from licraft.reports.feature_timeline import HOUR_MS, sum_by_index
+from licraft.reports.log_events import LoggedClient
+from licraft.reports.usage_model import UsageRow
+from licraft.reports.usage_tables import Checkouts, UsageTables
+
+GroupingKey = Callable[[LoggedClient], str]
+NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
+
+
+def summarize_groups(
+    tables: UsageTables,
+    features: Iterable[str],
+    group_by: GroupingKey,
+    unify_names: NameUnifier | None,
+) -> list[UsageRow]:
+    """Return a row for each feature and group, with each feature's heaviest usage first."""
+    clients = {feature: tables.list_clients(feature) for feature in features}
+    requesters = tables.list_requesters()
+    is_used = np.zeros(len(requesters), np.bool_)
+    for some in clients.values():
+        is_used[some] = True
+    used = (requesters[client] for client in np.flatnonzero(is_used).tolist())
+    spellings = [group_by(LoggedClient(who.user, who.host)) for who in used]
+    if unify_names is not None:
+        spellings = list(map(unify_names(set(spellings)).__getitem__, spellings))
+    names = sorted(set(spellings))
+    numbers = {name: number for number, name in enumerate(names)}
+    groups = np.zeros(len(requesters), np.int64)
+    groups[is_used] = list(map(numbers.__getitem__, spellings))
+    rows: list[UsageRow] = []
+    for feature, some in clients.items():
+        rows += _summarize_feature(tables, feature, groups, np.unique(groups[some]), names)
+    return rows
+
+
+def _summarize_feature(
+    tables: UsageTables, feature: str, groups: Integers, listed: Integers, names: list[str]
+) -> Iterable[UsageRow]:
+    """Return the rows of the groups `listed`. `groups` has each client's index of `names`."""
+    denials, loops = tables.read_denials(feature), tables.read_loops(feature)
+    denied = sum_by_index(groups[denials.client], denials.times, len(names))
+    requests = sum_by_index(groups[loops.client], loops.times, len(names))
+    seat_ms = sum_by_index(groups[loops.client], loops.seats * loops.held, len(names))
+    batches = [some._replace(client=groups[some.client]) for some in tables.read_checkouts(feature)]
+    for some in batches:
+        np.add.at(requests, some.client[some.is_request], 1)
+        np.add.at(seat_ms, some.client, some.seats * (some.end - some.start))
+    peaks = _find_peaks(batches, len(names), tables.length_ms)
+    hours = np.array([round(ms / HOUR_MS, 2) for ms in seat_ms[listed].tolist()])
+    order = np.lexsort((-denied[listed], -requests[listed], -hours))  # Ties stay in name order.
+    listed = listed[order]
+    return map(
+        UsageRow,
+        repeat(feature),
+        map(names.__getitem__, listed.tolist()),
+        peaks[listed].tolist(),
+        hours[order].tolist(),
+        requests[listed].tolist(),
+        denied[listed].tolist(),
+    )
+
+
+def _find_peaks(batches: list[Checkouts], group_count: int, length_ms: int) -> Integers:
+    """Return the most seats that each group had in use at once. `client` is the group.
+
+    Each delta is packed into one integer as group, time and change, and one running sum covers all
+    groups, because the deltas of a group sum to zero. If the numbers of all groups do not fit into
+    the remaining bits, this takes several passes.
+    """
+    peaks = np.zeros(group_count, np.int64)
+    zero = max((int(some.seats.max(initial=0)) for some in batches), default=0)
+    time_shift = (2 * zero).bit_length()
+    group_shift = time_shift + length_ms.bit_length()
+    per_pass = 1 << 63 - group_shift
+    for first in range(0, group_count if zero else 0, per_pass):
+        packed = []
+        for some in batches:
+            group = some.client - first
+            rows = (group >= 0) & (group < per_pass) if group_count > per_pass else slice(None)
+            group, seats = group[rows] << group_shift, some.seats[rows]
+            packed.append(group | some.start[rows] << time_shift | zero + seats)
+            packed.append(group | some.end[rows] << time_shift | zero - seats)
+        deltas = np.concatenate(packed)
+        del packed
+        deltas.sort()
+        levels = np.cumsum((deltas & (1 << time_shift) - 1) - zero)
+        np.maximum.at(peaks[first:], deltas >> group_shift, levels)
+    return peaks

@@ -1,0 +1,264 @@
+"""The checkouts and denials of a report period, collected from log summaries and read by feature.
+
+Times are milliseconds since the period began.
+"""
+
+from __future__ import annotations
+
+import zlib
+from array import array
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import count, islice
+from typing import NamedTuple
+
+import msgspec
+import numpy as np
+from numpy.typing import NDArray
+
+from licraft.reports.columns import Integers, TableReader
+from licraft.reports.log_events import LoggedClient, UsageEvent
+from licraft.reports.log_replay import SpanningCheckouts
+from licraft.reports.log_summary import LogSummary
+from licraft.reports.periods import ReportPeriod
+from licraft.schema.events import LINGERING
+
+_BATCH_ROWS = 65_536
+"""Checkouts are read in batches of about this many, which bounds the size of temporary arrays."""
+_TIME_COLUMNS = ("start", "asked", "at")
+_CHECKOUT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired", "is_request")
+_NOBODY = LoggedClient()
+
+
+class Requester(NamedTuple):
+    """Who requested seats. In a log without names, `asker` may hold a pseudonym."""
+
+    user: str
+    host: str
+    asker: str
+
+
+_decode_requesters = msgspec.json.Decoder(Requester).decode_lines
+
+
+class Checkouts(NamedTuple):
+    """Checkouts as parallel arrays, with their times clipped to the period."""
+
+    client: Integers
+    asked: Integers
+    start: Integers
+    end: Integers
+    seats: Integers
+    duration: Integers
+    """The whole duration, including any time outside the period."""
+    is_request: NDArray[np.bool_]
+    """False for lingering seats, which are in use without having been requested."""
+
+
+class Denials(NamedTuple):
+    """Denied requests as parallel arrays, in log order. Each stands for `times` denials."""
+
+    client: Integers
+    asked: Integers
+    seats: Integers
+    times: Integers
+    reason: Integers
+    """An index of `UsageTables.reasons`."""
+    next_grant: Integers
+    """The number of grants in `UsageTables.read_grants` that were logged before the denial."""
+    number: Integers
+    """The position among the denials of all features."""
+
+
+class Loops(NamedTuple):
+    """Brief checkouts that the usage log stores as totals, as parallel arrays.
+
+    There were `times` checkouts of `seats` seats each, which lasted `held` milliseconds in total.
+    They do not affect peak usage, which is computed from individually logged checkouts.
+
+    The demand for seats when they were granted is stored relative to a nearby peak: it is the
+    demand at time `at`, minus `below` seats.
+    """
+
+    client: Integers
+    at: Integers
+    seats: Integers
+    times: Integers
+    held: Integers
+    below: Integers
+
+
+@dataclass(slots=True)
+class _Part:
+    """One summary, with the translation of its own numbering to that of the whole report."""
+
+    tables: dict[str, TableReader]
+    numbers: dict[str, Integers]
+    """The report's number for each value of the columns `client` and `reason`."""
+    first_denial: int
+    denial_messages: bytes
+
+
+class UsageTables:
+    """The rows of all summaries that a report has received, and the checkouts that it replayed."""
+
+    def __init__(self, period: ReportPeriod) -> None:
+        self.length_ms = period.length_ms
+        self.begin_ms = period.begin_ms
+        self.features: set[str] = set()
+        """The features that have rows, in or outside the period."""
+        self.reasons = defaultdict[str, int](count().__next__)
+        """The number of each denial reason."""
+        self._clients = defaultdict[bytes, int](count().__next__)
+        self._requesters: list[Requester] = []
+        self._parts: list[_Part] = []
+        self._in_period: list[_Part] = []
+        """The parts that can affect the period. They are consecutive, because the order of grants
+        and denials in the log matters even if a clock was wrong.
+        """
+        self._next_part = 0
+        self._denial_count = 0
+        self._replayed = defaultdict[str, "array[int]"](lambda: array("q"))
+
+    def add_summary(self, summary: LogSummary, spanning: SpanningCheckouts) -> None:
+        """Add the rows of the next summary in log order, with the ends of `spanning` checkouts."""
+        tables = {"grants": summary.grants, "denials": summary.denials, "loops": summary.loops}
+        clients = zlib.decompress(summary.clients).splitlines()
+        self._parts.append(
+            _Part(
+                {name: TableReader(table) for name, table in tables.items()},
+                {
+                    "client": np.fromiter(map(self._clients.__getitem__, clients), np.int64),
+                    "reason": np.fromiter(map(self.reasons.__getitem__, summary.reasons), np.int64),
+                },
+                self._denial_count,
+                summary.denial_messages,
+            )
+        )
+        grants = self._parts[-1].tables["grants"]
+        grants.increase("duration", spanning.grant_row, spanning.duration)
+        grants.increase("is_paired", spanning.grant_row, np.ones_like(spanning.grant_row))
+        self._denial_count += sum(summary.denials.rows_by_feature.values())
+        self.features.update(*(table.rows_by_feature for table in tables.values()))
+        if summary.first_ms < self.begin_ms + self.length_ms:
+            last_ms = summary.last_ms + int(spanning.duration.max(initial=0))
+            if self._in_period or last_ms >= self.begin_ms:
+                self._in_period += self._parts[self._next_part :]
+            self._next_part = len(self._parts)
+
+    def add_checkout(self, grant: UsageEvent, start: int, end: int, wait_ms: int = 0) -> None:
+        """Add a checkout that was reconstructed by replaying events."""
+        who = grant.client or _NOBODY
+        client = self._clients[msgspec.json.encode((who.user, who.host, ""))]
+        is_request = not grant.checkout.startswith(LINGERING)
+        self.features.add(grant.feature)
+        self._replayed[grant.feature].extend(
+            (client, start, max(0, end - start), wait_ms, grant.count, True, is_request)
+        )
+
+    def list_requesters(self) -> Sequence[Requester]:
+        """Return the requester that each value of a `client` array stands for."""
+        if len(self._requesters) < len(self._clients):
+            new = islice(self._clients, len(self._requesters), None)
+            self._requesters += _decode_requesters(b"\n".join(new))
+        return self._requesters
+
+    def list_clients(self, feature: str) -> Integers:
+        """Return the clients that have rows of a feature, in or outside the period."""
+        seen = np.zeros(len(self._clients), np.bool_)
+        seen[self._read_replayed(feature)[0]] = True
+        for table in ("grants", "denials", "loops"):
+            seen[self._read(self._parts, table, feature, "client")] = True
+        return np.flatnonzero(seen)
+
+    def read_checkouts(self, feature: str) -> Iterator[Checkouts]:
+        """Yield the checkouts of a feature that overlap the period, in batches."""
+        batch: list[_Part] = []
+        rows = 0
+        for part in self._in_period:
+            batch.append(part)
+            rows += part.tables["grants"].row_counts.get(feature, 0)
+            if rows >= _BATCH_ROWS or (rows and part is self._in_period[-1]):
+                yield self._clip(
+                    *(self._read(batch, "grants", feature, name) for name in _CHECKOUT_COLUMNS)
+                )
+                batch, rows = [], 0
+        if feature in self._replayed:
+            yield self._clip(*self._read_replayed(feature))
+
+    def read_grants(self, feature: str) -> tuple[Integers, Integers]:
+        """Return the client and the time of each grant in and around the period, in log order."""
+        parts = self._in_period
+        return (
+            self._read(parts, "grants", feature, "client"),
+            self._read(parts, "grants", feature, "start"),
+        )
+
+    def read_denials(self, feature: str) -> Denials:
+        """Return the denials of the requests for a feature that were made in the period."""
+        parts = self._in_period
+        names = ("client", "asked", "count", "times", "reason", "next_grant", "number")
+        denials = Denials(*(self._read(parts, "denials", feature, name) for name in names))
+        if not len(denials.asked):
+            return denials
+        rows = [part.tables["denials"].row_counts.get(feature, 0) for part in parts]
+        grants = [part.tables["grants"].row_counts.get(feature, 0) for part in parts]
+        denials.next_grant[:] += np.repeat(np.cumsum([0, *grants[:-1]]), rows)
+        denials.number[:] += np.repeat([part.first_denial for part in parts], rows)
+        inside = (denials.asked >= 0) & (denials.asked < self.length_ms)
+        return Denials(*(column[inside] for column in denials))
+
+    def read_denial_messages(self, numbers: Iterable[int]) -> dict[int, tuple[str, str]]:
+        """Return the `text` and `help` of the denials with these values of `Denials.number`."""
+        found = {}
+        left = sorted(numbers)
+        for part in reversed(self._parts):
+            lines: list[bytes] = []
+            while left and left[-1] >= part.first_denial:
+                lines = lines or zlib.decompress(part.denial_messages).splitlines()
+                number = left.pop()
+                line = lines[number - part.first_denial]
+                found[number] = msgspec.json.decode(line, type=tuple[str, str])
+        return found
+
+    def read_loops(self, feature: str) -> Loops:
+        """Return the totals of a feature's brief checkouts in the period, in log order."""
+        names = ("client", "at", "count", "times", "held", "below")
+        loops = Loops(*(self._read(self._in_period, "loops", feature, name) for name in names))
+        inside = (loops.at >= 0) & (loops.at < self.length_ms)
+        return Loops(*(column[inside] for column in loops))
+
+    def _read(self, parts: Iterable[_Part], table: str, feature: str, name: str) -> Integers:
+        """Return a feature's values in one column of a table, from all of `parts`."""
+        parts = [part for part in parts if feature in part.tables[table].row_counts]
+        values = np.empty(sum(part.tables[table].row_counts[feature] for part in parts), np.int64)
+        first = 0
+        for part in parts:
+            reader = part.tables[table]
+            some = values[first : first + reader.row_counts[feature]]
+            first += len(some)
+            reader.read_into(some, feature, name)
+            if name in part.numbers:
+                some[:] = part.numbers[name][some]
+        if name in _TIME_COLUMNS:
+            values -= self.begin_ms
+        return values
+
+    def _read_replayed(self, feature: str) -> Integers:
+        cells = np.array(self._replayed.get(feature, ()), np.int64)
+        return cells.reshape(-1, len(_CHECKOUT_COLUMNS)).T
+
+    def _clip(self, *columns: Integers) -> Checkouts:
+        """Clip checkouts to the period, and drop those outside it.
+
+        Seats that were already held when the period began are treated as a request at its start.
+        """
+        client, start, duration, wait, seats, is_paired, is_request = columns
+        is_request = is_request & is_paired
+        duration = np.maximum(duration, is_request)  # A request holds its seats for at least 1 ms.
+        asked = np.maximum(start - wait * is_request, 0)
+        start, end = np.maximum(start, 0), np.minimum(start + duration, self.length_ms)
+        inside = np.flatnonzero(start < end)
+        every = Checkouts(client, asked, start, end, seats, duration, is_request > 0)
+        return Checkouts._make(column[inside] for column in every)

@@ -1,0 +1,52 @@
+"""The jobs that the server sends to its report process.
+
+They are not in `report_worker` because that module imports NumPy, which the server does not need.
+"""
+
+from __future__ import annotations
+
+from datetime import date
+
+import msgspec
+
+from licraft.schema.checkouts import AuthorizationList
+from licraft.schema.offline import OfflineView
+
+EXIT_OUT_OF_MEMORY = 3
+"""The exit status of the report process when a job exceeds the memory limit."""
+
+
+class ReportDateRange(msgspec.Struct, frozen=True):
+    """The date range of a usage report.
+
+    The dates are in the time zone `zone`, or in the machine's time zone if `zone` is empty.
+    """
+
+    first: date
+    last: date
+    zone: str
+    denials_of: date | None
+    """The single day for which denials are listed, or None to list the denials of all days."""
+
+
+class ReportJob(msgspec.Struct, tag=True):
+    """A request for a report: the date range, and data that only the server has."""
+
+    days: ReportDateRange
+    server: str
+    folder: str
+    now_s: float
+    seats: dict[str, int]
+    licensed: dict[str, int]
+    listed: AuthorizationList | None
+    offline: list[OfflineView]
+    licenses: list[bytes]
+    """The latest license events, which reach the usage log only after a few seconds."""
+    trouble: list[str]
+    """Problems with the usage log. If there are any, the log may be missing the latest events."""
+
+
+class SummaryJob(msgspec.Struct, tag=True):
+    """A request to build the summaries of these log files."""
+
+    files: list[str]

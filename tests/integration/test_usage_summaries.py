@@ -1,0 +1,84 @@
+"""A real server summarizes its usage log by itself, and `licraft report` uses the summaries."""
+
+import json
+import shutil
+
+import httpx
+import pytest
+from click.testing import CliRunner
+from support.processes import wait_for
+from support.synthetic_usage import start_server_with_usage, wait_if_near_midnight, year
+
+from licraft.cli.main import cli
+from licraft.cli.report import usage_logs
+from licraft.server.usage.log_files import UsageFiles, list_usage_files, summary_path
+
+DAYS = 12
+
+
+@pytest.fixture(scope="module")
+def pool(tmp_path_factory):
+    """A server that is upgraded with a log of one file per day, all but one from a peer."""
+    wait_if_near_midnight()
+    *earlier, last = lines = list(year(DAYS))
+    running = start_server_with_usage(tmp_path_factory.mktemp("summaries") / "pool", [last])
+    try:
+        running.stop("alpha")
+        shutil.rmtree(folder(running) / "earlier", ignore_errors=True)
+        files = UsageFiles(folder(running) / "earlier", daily=True)
+        for line in earlier:
+            files.append([line])
+        running.start()
+        running.wait_ready()
+        wait_for(lambda: len(list(folder(running).rglob("*.summary"))) == DAYS, 90, "summaries")
+        running.lines = lines
+        yield running
+    finally:
+        running.close()
+
+
+def folder(pool):
+    return pool.directory / "data" / "alpha" / "usage"
+
+
+def download(pool, path, **query):
+    headers = {"authorization": f"Bearer {pool.admin}"}
+    return httpx.get(pool.urls["alpha"] + path, params=query, headers=headers, trust_env=False)
+
+
+def list_files(pool, **query):
+    return list(map(json.loads, download(pool, "/v1/usage/summaries", **query).text.splitlines()))
+
+
+def test_the_files_of_the_summaries_make_up_the_log(pool):
+    begin = json.loads(pool.lines[200])["time"]
+    files = list_files(pool, **{"from": begin})
+    has_summary = [bool(file["summary"]) for file in files]
+    assert has_summary == [False, *[True] * (len(files) - 2), False]
+    parts = [download(pool, "/v1/usage", file=f["file"], **{"from": begin}).text for f in files]
+    assert "".join(parts).encode().splitlines()[: len(pool.lines) - 200] == pool.lines[200:]
+    other = download(pool, "/v1/usage", file=files[0]["file"].replace("alpha", "beta"))
+    assert (other.status_code, other.json()["field"]) == (400, "file")
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_the_command_agrees_with_the_events(pool, tmp_path, monkeypatch, is_released):
+    """One summary is damaged, and an earlier release does not have the route at all."""
+    damaged = summary_path(list_usage_files(folder(pool))[3 + is_released])
+    damaged.write_bytes(damaged.read_bytes().replace(b"cad", b"cae"))
+    stream, paths = usage_logs.stream_response_body, []
+
+    def record(options, url, path):
+        paths.append(path)
+        path = path.replace("summaries", "unknown") if is_released else path
+        yield from stream(options, url, path)
+
+    def list_shares(*options):
+        done = CliRunner().invoke(cli, ["report", "usage", "--by", "user", "--json", *options])
+        return json.loads(done.stdout)["shares"]
+
+    monkeypatch.setattr(usage_logs, "stream_response_body", record)
+    UsageFiles(tmp_path).append(pool.lines)
+    found = list_shares("--server", pool.urls["alpha"], "--token", pool.admin)
+    assert found == list_shares("--dir", str(tmp_path))
+    assert sum("file=" in path for path in paths) == (0 if is_released else 2)
