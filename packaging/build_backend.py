@@ -20,6 +20,8 @@ TOOLS = ["mypy>=2.5", "setuptools", "msgspec", "httptools"]
 """Build requirements for compiling: mypyc, and the libraries whose types the compiled modules
 use.
 """
+ALLOWED = os.environ.pop("LICRAFT_COMPILE", "1") == "1"
+"""The variable is removed because all hooks run `setup.py`, and only `build_wheel` may compile."""
 
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
@@ -37,7 +39,7 @@ def build_wheel(
 
 def wanted() -> bool:
     """Return whether to compile: LICRAFT_COMPILE allows it, and a C compiler finds `Python.h`."""
-    if os.environ.get("LICRAFT_COMPILE", "1") != "1":
+    if not ALLOWED:
         return False
     compiler = shlex.split(os.environ.get("CC") or sysconfig.get_config_var("CC") or "cc")
     command = [*compiler, f"-I{sysconfig.get_path('include')}", "-fsyntax-only", "-x", "c", "-"]

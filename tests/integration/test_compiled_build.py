@@ -59,3 +59,19 @@ def test_exactly_the_hot_modules_are_compiled_even_if_two_have_the_same_file_nam
     assert unoptimized.count("top_level") == len(HOT)
     assert "generator_helper" in unoptimized
     assert "rules___describe" not in unoptimized
+
+
+@pytest.mark.parametrize(
+    ("settings", "compiles"),
+    [
+        pytest.param({"LICRAFT_COMPILE": "1"}, True, marks=pytest.mark.gate),
+        ({"LICRAFT_COMPILE": "0"}, False),
+        ({"LICRAFT_COMPILE": "1", "CC": "false"}, False),
+    ],
+)
+def test_pip_is_asked_for_mypy_only_if_needed_and_before_it_is_used(tmp_path, settings, compiles):
+    shutil.copy(ROOT / "setup.py", tmp_path)  # Without the modules, compiling would fail.
+    hook = "import build_backend; print(build_backend.get_requires_for_build_wheel())"
+    environ = os.environ | {"PYTHONPATH": str(ROOT / "packaging")} | settings
+    output = subprocess.check_output([sys.executable, "-c", hook], cwd=tmp_path, env=environ)
+    assert (b"mypy" in output.splitlines()[-1]) == compiles
