@@ -198,7 +198,7 @@ def main() -> None:
     parser.add_argument("report", nargs="*", help="the arguments for `licraft report`")
     options = parser.parse_args()
     other = " ".join(options.report)
-    seats = {f"feature{number}": 100 for number in range(FEATURES)}
+    seats = {f"feature{number}": 1000 for number in range(FEATURES)}
     with tempfile.TemporaryDirectory() as temporary:
         source = options.keep or Path(temporary)
         if not list_usage_files(source):

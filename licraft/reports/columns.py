@@ -71,43 +71,43 @@ def _decode_differences(column: Column, min_planes: int = 0) -> NDArray[np.integ
 
 
 class TableReader:
-    """Reads a table by feature and column. A column is decompressed when it is first read."""
+    """Reads a table by column. A column is decompressed when it is first read."""
 
-    def __init__(self, table: Table) -> None:
+    def __init__(self, table: Table, numbers: Mapping[str, Integers]) -> None:
+        """`numbers` translates the values of some columns, which are indexes of these arrays."""
         ends = pairwise(accumulate(table.rows_by_feature.values(), initial=0))
-        self.row_counts = table.rows_by_feature
-        """The number of rows of each feature."""
-        self._rows = {name: slice(*end) for name, end in zip(self.row_counts, ends, strict=True)}
+        self.rows = {
+            feature: slice(*end) for feature, end in zip(table.rows_by_feature, ends, strict=True)
+        }
+        """The rows of each feature."""
+        self._numbers = numbers
         self._compressed = table.columns.copy()
         self._changes: dict[str, tuple[Integers, Integers]] = {}
-        self._decoded: dict[str, tuple[int, NDArray[np.integer] | None]] = {}
-        """The base of each column, and the differences unless they are all 0."""
+        self._decoded: dict[str, NDArray[np.integer]] = {}
 
-    def increase(self, name: str, rows: Integers, amounts: Integers) -> None:
-        """Increase the smallest value of a column in some rows, before the column is read."""
+    def fill_in(self, name: str, rows: Integers, values: Integers) -> None:
+        """Replace the 0 in some rows of a column, before the column is read."""
         if len(rows):
-            self._changes[name] = rows, amounts
+            self._changes[name] = rows, values
 
-    def read_into(self, target: Integers, feature: str, name: str) -> None:
-        """Copy a feature's values in the column `name` to `target`."""
-        base, values = self._decoded.get(name) or self._decode(name)
-        if values is None:
-            target.fill(base)
-            return
-        target[:] = values[self._rows[feature]]
-        if base:
-            target += base
+    def read(self, name: str) -> NDArray[np.integer]:
+        """Return a column, in a type that takes little memory."""
+        if name not in self._decoded:
+            self._decoded[name] = self._decode(name)
+        return self._decoded[name]
 
-    def _decode(self, name: str) -> tuple[int, NDArray[np.integer] | None]:
-        column, values = self._compressed.pop(name), None
+    def _decode(self, name: str) -> NDArray[np.integer]:
+        column = self._compressed.pop(name)
         if name in self._changes:
-            rows, amounts = self._changes.pop(name)
-            values = _decode_differences(column, _count_planes(int(amounts.max())))
-            values[rows] = amounts
-        elif column.planes:
-            values = _decode_differences(column)
-        self._decoded[name] = column.base, values
-        return column.base, values
+            rows, changed = self._changes.pop(name)
+            values = _decode_differences(column, _count_planes(int(changed.max())))
+            values[rows] = changed
+            return values
+        if name in self._numbers:
+            return self._numbers[name].astype(np.uint32).take(decode_column(column))
+        if not column.planes:
+            return np.broadcast_to(np.int64(column.base), column.length)
+        return decode_column(column) if column.base else _decode_differences(column)
 
 
 def hash_id(id: str) -> int:

@@ -68,6 +68,7 @@ class FeatureTimeline:
         self,
         tables: UsageTables,
         feature: str,
+        checkouts: Iterable[Checkouts],
         month_starts: Sequence[int],
         estimator: DeniedDemandEstimator,
     ) -> None:
@@ -92,12 +93,14 @@ class FeatureTimeline:
             for reason in dict.fromkeys(denials.reason.tolist())
         }
 
+        # The deltas that change both usage and demand, and those that change only one of them.
+        common: list[Integers] = []
         usage: list[Integers] = []
         demand: list[Integers] = []
         durations: list[Integers] = []
-        for checkouts in tables.read_checkouts(feature):
-            self._add_checkouts(checkouts, usage, demand)
-            durations.append(_list_durations_s(checkouts))
+        for some in checkouts:
+            self._add_checkouts(some, common, usage, demand)
+            durations.append(_list_durations_s(some))
         self.granted_request_count = sum(map(len, durations)) + int(loops.times.sum())
         if "no_seats" in self.denials_by_reason:
             usual_ms = max(1, _find_median_ms(durations, loops))
@@ -109,9 +112,10 @@ class FeatureTimeline:
         del durations
 
         month_hours = list(pairwise([*(start // HOUR_MS for start in month_starts), hours]))
-        self._sweep_usage(_sort_deltas(usage), month_hours)
+        deltas = _sort_deltas(common)
+        self._sweep_usage(_merge_deltas(deltas, usage), month_hours)
         self.peak = int(self.peak_by_hour.max())
-        self._sweep_demand(_sort_deltas(demand), month_hours, loops)
+        self._sweep_demand(_merge_deltas(deltas, demand), month_hours, loops)
         self._add_loops_to_hours(loops)
         self.seat_ms = int(self.seat_ms_by_hour.sum())
 
@@ -123,14 +127,18 @@ class FeatureTimeline:
             whole.requests.update(month.requests)
         return whole
 
-    def _add_checkouts(self, new: Checkouts, usage: list[Integers], demand: list[Integers]) -> None:
-        """Append the deltas of checkouts to those of the seats in use and in demand."""
+    def _add_checkouts(
+        self, new: Checkouts, common: list[Integers], usage: list[Integers], demand: list[Integers]
+    ) -> None:
+        """Append the deltas of checkouts. A request that waited was in demand before its grant."""
         is_counted = new.is_request & (new.seats > 0)
-        starts, ends = _pack(new.start, new.seats, is_counted), _pack(new.end, -new.seats)
-        waited = int(np.count_nonzero(new.asked < new.start))
-        usage += starts, ends
-        demand += _pack(new.asked, new.seats, is_counted) if waited else starts, ends
-        self.waited += waited
+        starts = _pack(new.start, new.seats, is_counted)
+        if len(waited := np.flatnonzero((new.asked < new.start) & new.is_request)):
+            self.waited += len(waited)
+            usage.append(starts[waited])
+            demand.append(_pack(new.asked[waited], new.seats[waited], is_counted[waited]))
+            starts = np.delete(starts, waited)
+        common += starts, _pack(new.end, -new.seats)
         lingering = np.flatnonzero(~new.is_request)
         self.lingering_ms += int(new.seats[lingering] @ (new.end[lingering] - new.start[lingering]))
 
@@ -273,3 +281,9 @@ def _sort_deltas(batches: list[Integers]) -> Integers:
     batches.clear()
     deltas.sort()
     return deltas
+
+
+def _merge_deltas(deltas: Integers, batches: list[Integers]) -> Integers:
+    """Return the sorted `deltas` together with the usually few deltas in `batches`."""
+    more = _sort_deltas(batches)
+    return np.insert(deltas, np.searchsorted(deltas, more), more) if len(more) else deltas

@@ -17,57 +17,58 @@ GroupingKey = Callable[[LoggedClient], str]
 NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
 
 
-def summarize_groups(
-    tables: UsageTables,
-    features: Iterable[str],
-    group_by: GroupingKey,
-    unify_names: NameUnifier | None,
-) -> list[UsageRow]:
-    """Return a row for each feature and group, with each feature's heaviest usage first."""
-    clients = {feature: tables.list_clients(feature) for feature in features}
-    requesters = tables.list_requesters()
-    is_used = np.zeros(len(requesters), np.bool_)
-    for some in clients.values():
-        is_used[some] = True
-    used = (requesters[client] for client in np.flatnonzero(is_used).tolist())
-    spellings = [group_by(LoggedClient(who.user, who.host)) for who in used]
-    if unify_names is not None:
-        spellings = list(map(unify_names(set(spellings)).__getitem__, spellings))
-    names = sorted(set(spellings))
-    numbers = {name: number for number, name in enumerate(names)}
-    groups = np.zeros(len(requesters), np.int64)
-    groups[is_used] = list(map(numbers.__getitem__, spellings))
-    rows: list[UsageRow] = []
-    for feature, some in clients.items():
-        rows += _summarize_feature(tables, feature, groups, np.unique(groups[some]), names)
-    return rows
+class GroupAggregator:
+    """An aggregator of usage by the name that `group_by` gives each client."""
 
+    def __init__(
+        self,
+        tables: UsageTables,
+        features: Iterable[str],
+        group_by: GroupingKey,
+        unify_names: NameUnifier | None,
+    ) -> None:
+        """Assign the clients of `features` to their groups. `tables` must be complete."""
+        self._tables = tables
+        self._clients = {feature: tables.list_clients(feature) for feature in features}
+        requesters = tables.list_requesters()
+        is_used = np.zeros(len(requesters), np.bool_)
+        for some in self._clients.values():
+            is_used[some] = True
+        used = (requesters[client] for client in np.flatnonzero(is_used).tolist())
+        spellings = [group_by(LoggedClient(who.user, who.host)) for who in used]
+        if unify_names is not None:
+            spellings = list(map(unify_names(set(spellings)).__getitem__, spellings))
+        self._names = sorted(set(spellings))
+        numbers = {name: number for number, name in enumerate(self._names)}
+        self._groups = np.zeros(len(requesters), np.int64)
+        """The index of `_names` for each client."""
+        self._groups[is_used] = list(map(numbers.__getitem__, spellings))
 
-def _summarize_feature(
-    tables: UsageTables, feature: str, groups: Integers, listed: Integers, names: list[str]
-) -> Iterable[UsageRow]:
-    """Return the rows of the groups `listed`. `groups` has each client's index of `names`."""
-    denials, loops = tables.read_denials(feature), tables.read_loops(feature)
-    denied = sum_by_index(groups[denials.client], denials.times, len(names))
-    requests = sum_by_index(groups[loops.client], loops.times, len(names))
-    seat_ms = sum_by_index(groups[loops.client], loops.seats * loops.held, len(names))
-    batches = [some._replace(client=groups[some.client]) for some in tables.read_checkouts(feature)]
-    for some in batches:
-        np.add.at(requests, some.client[some.is_request], 1)
-        np.add.at(seat_ms, some.client, some.seats * (some.end - some.start))
-    peaks = _find_peaks(batches, len(names), tables.length_ms)
-    hours = np.array([round(ms / HOUR_MS, 2) for ms in seat_ms[listed].tolist()])
-    order = np.lexsort((-denied[listed], -requests[listed], -hours))  # Ties stay in name order.
-    listed = listed[order]
-    return map(
-        UsageRow,
-        repeat(feature),
-        map(names.__getitem__, listed.tolist()),
-        peaks[listed].tolist(),
-        hours[order].tolist(),
-        requests[listed].tolist(),
-        denied[listed].tolist(),
-    )
+    def summarize_feature(self, feature: str, checkouts: Iterable[Checkouts]) -> Iterable[UsageRow]:
+        """Return a row for each group that has events of a feature, the heaviest usage first."""
+        tables, groups, names = self._tables, self._groups, self._names
+        denials, loops = tables.read_denials(feature), tables.read_loops(feature)
+        denied = sum_by_index(groups[denials.client], denials.times, len(names))
+        requests = sum_by_index(groups[loops.client], loops.times, len(names))
+        seat_ms = sum_by_index(groups[loops.client], loops.seats * loops.held, len(names))
+        batches = [some._replace(client=groups[some.client]) for some in checkouts]
+        for some in batches:
+            np.add.at(requests, some.client, some.is_request.astype(np.int64))
+            np.add.at(seat_ms, some.client, some.seats * (some.end - some.start))
+        peaks = _find_peaks(batches, len(names), tables.length_ms)
+        listed = np.unique(groups[self._clients[feature]])
+        hours = np.array([round(ms / HOUR_MS, 2) for ms in seat_ms[listed].tolist()])
+        order = np.lexsort((-denied[listed], -requests[listed], -hours))  # Ties stay in name order.
+        listed = listed[order]
+        return map(
+            UsageRow,
+            repeat(feature),
+            map(names.__getitem__, listed.tolist()),
+            peaks[listed].tolist(),
+            hours[order].tolist(),
+            requests[listed].tolist(),
+            denied[listed].tolist(),
+        )
 
 
 def _find_peaks(batches: list[Checkouts], group_count: int, length_ms: int) -> Integers:
@@ -93,6 +94,11 @@ def _find_peaks(batches: list[Checkouts], group_count: int, length_ms: int) -> I
         deltas = np.concatenate(packed)
         del packed
         deltas.sort()
-        levels = np.cumsum((deltas & (1 << time_shift) - 1) - zero)
-        np.maximum.at(peaks[first:], deltas >> group_shift, levels)
+        starts = np.searchsorted(
+            deltas, np.arange(min(per_pass, group_count - first)) << group_shift
+        )
+        used = np.flatnonzero(np.diff(starts, append=len(deltas)))
+        deltas &= (1 << time_shift) - 1
+        deltas -= zero
+        peaks[first + used] = np.maximum.reduceat(np.cumsum(deltas, out=deltas), starts[used])
     return peaks

@@ -18,7 +18,7 @@ from operator import itemgetter
 from licraft.reports.aggregation import CalendarAggregator
 from licraft.reports.denied_demand import DeniedDemandEstimator
 from licraft.reports.feature_timeline import FeatureTimeline, median_duration_ms
-from licraft.reports.group_usage import GroupingKey, NameUnifier, summarize_groups
+from licraft.reports.group_usage import GroupAggregator, GroupingKey, NameUnifier
 from licraft.reports.license_history import LicenseChangeLog
 from licraft.reports.log_events import END_KINDS, CurrentCheckouts, UsageEvent, unix_ms
 from licraft.reports.log_replay import (
@@ -31,7 +31,7 @@ from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.summarizer import summarize_events, wait_ms
 from licraft.reports.usage_model import UsageReport, UsageRow
-from licraft.reports.usage_tables import UsageTables
+from licraft.reports.usage_tables import Checkouts, UsageTables
 
 _MAX_FEATURES_IN_NOTE = 5
 _LISTING_LAG = timedelta(seconds=5)
@@ -154,8 +154,15 @@ class UsageReportBuilder:
         names = sorted({*used, *(name for name in seats if self._feature in ("", name))})
         features = []
         shares: list[UsageRow] = []
+        groups = None
+        if self._group_by is not None:
+            groups = GroupAggregator(self.tables, names, self._group_by, self._unify_names)
         for name in names:
-            use = FeatureTimeline(self.tables, name, calendar.month_starts_ms, estimator)
+            checkouts: Iterable[Checkouts] = self.tables.read_checkouts(name)
+            if groups is not None:
+                checkouts = list(checkouts)
+                shares += groups.summarize_feature(name, checkouts)
+            use = FeatureTimeline(self.tables, name, checkouts, calendar.month_starts_ms, estimator)
             history = self.licensed.history_for(name, licensed.get(name))
             offline_ms = self._offline_ms[name]
             features.append(
@@ -171,8 +178,6 @@ class UsageReportBuilder:
             )
             text = "their peak is from a time with a larger license, or with an overdraft"
             notes.append(f"{which}: SEATS shows today's count; {text}")
-        if self._group_by is not None:
-            shares += summarize_groups(self.tables, names, self._group_by, self._unify_names)
         return UsageReport(
             self._period.begin.isoformat(timespec="seconds"),
             self._period.end.isoformat(timespec="seconds"),

@@ -24,7 +24,7 @@ from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
 from licraft.schema.events import LINGERING
 
-_BATCH_ROWS = 65_536
+_BATCH_ROWS = 32_768
 """Checkouts are read in batches of about this many, which bounds the size of temporary arrays."""
 _TIME_COLUMNS = ("start", "asked", "at")
 _CHECKOUT_COLUMNS = ("client", "start", "duration", "wait", "count", "is_paired", "is_request")
@@ -43,7 +43,10 @@ _decode_requesters = msgspec.json.Decoder(Requester).decode_lines
 
 
 class Checkouts(NamedTuple):
-    """Checkouts as parallel arrays, with their times clipped to the period."""
+    """Checkouts as parallel arrays, with their times clipped to the period.
+
+    Rows without seats that are not requests have no effect, which is cheaper than removing them.
+    """
 
     client: Integers
     asked: Integers
@@ -91,13 +94,15 @@ class Loops(NamedTuple):
 
 @dataclass(slots=True)
 class _Part:
-    """One summary, with the translation of its own numbering to that of the whole report."""
+    """The tables of one summary."""
 
     tables: dict[str, TableReader]
-    numbers: dict[str, Integers]
-    """The report's number for each value of the columns `client` and `reason`."""
     first_denial: int
     denial_messages: bytes
+
+    def count_rows(self, table: str, feature: str) -> int:
+        rows = self.tables[table].rows.get(feature)
+        return rows.stop - rows.start if rows else 0
 
 
 class UsageTables:
@@ -125,20 +130,14 @@ class UsageTables:
         """Add the rows of the next summary in log order, with the ends of `spanning` checkouts."""
         tables = {"grants": summary.grants, "denials": summary.denials, "loops": summary.loops}
         clients = zlib.decompress(summary.clients).splitlines()
-        self._parts.append(
-            _Part(
-                {name: TableReader(table) for name, table in tables.items()},
-                {
-                    "client": np.fromiter(map(self._clients.__getitem__, clients), np.int64),
-                    "reason": np.fromiter(map(self.reasons.__getitem__, summary.reasons), np.int64),
-                },
-                self._denial_count,
-                summary.denial_messages,
-            )
-        )
-        grants = self._parts[-1].tables["grants"]
-        grants.increase("duration", spanning.grant_row, spanning.duration)
-        grants.increase("is_paired", spanning.grant_row, np.ones_like(spanning.grant_row))
+        numbers = {
+            "client": np.fromiter(map(self._clients.__getitem__, clients), np.int64),
+            "reason": np.fromiter(map(self.reasons.__getitem__, summary.reasons), np.int64),
+        }
+        readers = {name: TableReader(table, numbers) for name, table in tables.items()}
+        readers["grants"].fill_in("duration", spanning.grant_row, spanning.duration)
+        readers["grants"].fill_in("is_paired", spanning.grant_row, np.ones_like(spanning.duration))
+        self._parts.append(_Part(readers, self._denial_count, summary.denial_messages))
         self._denial_count += sum(summary.denials.rows_by_feature.values())
         self.features.update(*(table.rows_by_feature for table in tables.values()))
         if summary.first_ms < self.begin_ms + self.length_ms:
@@ -173,12 +172,12 @@ class UsageTables:
         return np.flatnonzero(seen)
 
     def read_checkouts(self, feature: str) -> Iterator[Checkouts]:
-        """Yield the checkouts of a feature that overlap the period, in batches."""
+        """Yield the checkouts of a feature, in batches."""
         batch: list[_Part] = []
         rows = 0
         for part in self._in_period:
             batch.append(part)
-            rows += part.tables["grants"].row_counts.get(feature, 0)
+            rows += part.count_rows("grants", feature)
             if rows >= _BATCH_ROWS or (rows and part is self._in_period[-1]):
                 yield self._clip(
                     *(self._read(batch, "grants", feature, name) for name in _CHECKOUT_COLUMNS)
@@ -202,8 +201,8 @@ class UsageTables:
         denials = Denials(*(self._read(parts, "denials", feature, name) for name in names))
         if not len(denials.asked):
             return denials
-        rows = [part.tables["denials"].row_counts.get(feature, 0) for part in parts]
-        grants = [part.tables["grants"].row_counts.get(feature, 0) for part in parts]
+        rows = [part.count_rows("denials", feature) for part in parts]
+        grants = [part.count_rows("grants", feature) for part in parts]
         denials.next_grant[:] += np.repeat(np.cumsum([0, *grants[:-1]]), rows)
         denials.number[:] += np.repeat([part.first_denial for part in parts], rows)
         inside = (denials.asked >= 0) & (denials.asked < self.length_ms)
@@ -231,16 +230,9 @@ class UsageTables:
 
     def _read(self, parts: Iterable[_Part], table: str, feature: str, name: str) -> Integers:
         """Return a feature's values in one column of a table, from all of `parts`."""
-        parts = [part for part in parts if feature in part.tables[table].row_counts]
-        values = np.empty(sum(part.tables[table].row_counts[feature] for part in parts), np.int64)
-        first = 0
-        for part in parts:
-            reader = part.tables[table]
-            some = values[first : first + reader.row_counts[feature]]
-            first += len(some)
-            reader.read_into(some, feature, name)
-            if name in part.numbers:
-                some[:] = part.numbers[name][some]
+        readers = [part.tables[table] for part in parts]
+        some = [each.read(name)[each.rows[feature]] for each in readers if feature in each.rows]
+        values = np.concatenate(some, dtype=np.int64) if some else np.empty(0, np.int64)
         if name in _TIME_COLUMNS:
             values -= self.begin_ms
         return values
@@ -250,15 +242,16 @@ class UsageTables:
         return cells.reshape(-1, len(_CHECKOUT_COLUMNS)).T
 
     def _clip(self, *columns: Integers) -> Checkouts:
-        """Clip checkouts to the period, and drop those outside it.
+        """Clip checkouts to the period, and take the seats from those outside it.
 
         Seats that were already held when the period began are treated as a request at its start.
         """
         client, start, duration, wait, seats, is_paired, is_request = columns
-        is_request = is_request & is_paired
+        is_request &= is_paired
         duration = np.maximum(duration, is_request)  # A request holds its seats for at least 1 ms.
-        asked = np.maximum(start - wait * is_request, 0)
-        start, end = np.maximum(start, 0), np.minimum(start + duration, self.length_ms)
-        inside = np.flatnonzero(start < end)
-        every = Checkouts(client, asked, start, end, seats, duration, is_request > 0)
-        return Checkouts._make(column[inside] for column in every)
+        end = (start + duration).clip(0, self.length_ms)
+        asked = (start - wait * is_request).clip(0, self.length_ms)
+        start = start.clip(0, self.length_ms)
+        is_inside = start < end
+        is_requested = is_inside & (is_request > 0)
+        return Checkouts(client, asked, start, end, seats * is_inside, duration, is_requested)

@@ -105,9 +105,10 @@ def list_checkouts(
         since = period.begin - _LOOK_BACK
         logs = fetch_logs_from_pool(pool, since)
         if logs.begin < since:
-            if (
+            # An attempt with more than half of the log costs more than it is likely to save.
+            if logs.end - since < since - logs.begin and (
                 found := _build_checkout_report(logs, period, selection, is_whole=False)
-            ) is not None:
+            ):
                 return found
             del logs  # Close that download: a server sends only two at a time.
             logs = fetch_logs_from_pool(pool, start_of_day(EARLIEST_DATE))

@@ -35,7 +35,7 @@ wait.
 """
 
 _CONNECT_TIMEOUT_S = 5.0
-_CHUNK_BYTES = 1024 * 1024
+_CHUNK_BYTES = 256 * 1024
 _TAIL_LINES = 100
 """The number of lines read from the end of a log, since the very last lines may be corrupt."""
 
@@ -213,8 +213,8 @@ def stream_response_body(pool: PoolOptions, url: str, path: str) -> Iterator[byt
                 raise _error_from_response(url, response.status, response.read())
             if response.headers.get_content_type() == "text/html":
                 raise PoolUnavailable(f"{url}: sent an HTML page instead of the usage log")
-            yield from iter(lambda: response.read1(_CHUNK_BYTES), b"")
-            if response.length:  # `read1` does not notice a body that ends too early.
+            yield from iter(lambda: response.read(_CHUNK_BYTES), b"")
+            if response.length:  # `read` does not notice a body that ends too early.
                 raise PoolUnavailable(
                     f"{url}: the connection was closed before the end of the usage log"
                 )
