@@ -101,6 +101,17 @@ def test_a_checkout_from_the_file_before_the_period_counts(log):
     assert seat_hours(log, "usage", *days, "--by", "user") == {"bob": 6 + 6, "ann": 2}
 
 
+def test_a_reused_id_ends_the_checkout_whose_end_was_lost(tmp_path):
+    """The second file cannot use its summary, and bob's checkout from the first file ends in it."""
+    files = UsageFiles(tmp_path, daily=True)
+    files.append([event(1, 8, "granted", "a2", "carl"), *day_of_events(1)])
+    files.append(day_of_events(2))
+    files.append([event(3, 6, "returned", "night2", "bob")])
+    shares = run(tmp_path, *USAGE)["shares"]
+    found = [(share["name"], share["seat_hours"], share["requests"]) for share in shares]
+    assert found == [("carl", 25, 1), ("bob", 24, 2), ("ann", 4, 4)]
+
+
 @pytest.mark.parametrize("fault", ["empty", "truncated", "flipped", "version", "foreign", "mode"])
 def test_an_invalid_summary_is_rebuilt(log, tmp_path, monkeypatch, fault):
     expected = run(log, *USAGE)
