@@ -293,7 +293,8 @@ class HeartbeatSender:
     ) -> None:
         """Wait for the response to the latest heartbeat request, or for its timeout.
 
-        Return early if every checkout already has a result.
+        Return early if every checkout already has a result, or if the request still has no
+        connection when it is time to resend the heartbeat to the slow servers.
         """
         latest = asking[-1]
         news: list[asyncio.Future[Any]] = [gate.entered, *asking]
@@ -302,9 +303,14 @@ class HeartbeatSender:
             if gate.owner is not None:
                 wait_s = wait_s or self._response_timeout_s(attempt, gate.owner)
                 left_s = max(0.0, wait_s - gate.seconds_since_sent())
+            elif attempt.slow_until is not None:
+                left_s = max(0.0, attempt.slow_until - self._clock())
             news = [task for task in news if not task.done()]
-            in_time = await wait_for_any_task(news, left_s)
-            if not in_time and wait_s is not None and gate.owner is not None:
+            if await wait_for_any_task(news, left_s):
+                continue
+            if gate.owner is None:
+                return
+            if wait_s is not None:
                 self._handle_heartbeat_timeout(attempt, wait_s)
                 self._routes.record_failure(gate.owner, self._clock())
                 attempt.walk.repeat(gate.owner)

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import msgspec
 import pytest
-from client_world import Server, World, listed, play
+from client_world import AcceptQueue, Server, World, listed, play
 
 from licraft.client.heartbeats import (
     HeartbeatSchedule,
@@ -309,6 +309,21 @@ def test_busy_survivors_are_retried_while_the_own_server_is_silent():
         assert len(world.alpha.asked_s) == 1
 
     play(course)
+
+
+def test_a_hanging_handshake_does_not_delay_resending_a_dropped_request():
+    async def course(world: World):
+        (hold,) = world.client(world.alpha)
+        world.alpha.takes_s = 3 * world.ttl_s
+        world.beta.state = "refuses"
+        world.gamma.accept_queue = AcceptQueue(takes_s=3600.0, abandoned_s=3600.0, backlog=100)
+        await next_heartbeat(world, world.alpha)
+        world.alpha.takes_s = world.alpha.busy_until_s = 0.0
+        await asyncio.sleep(world.ttl_s)
+        assert hold.current_validity().state is SeatState.HELD
+
+    for _ in range(10):  # The timeouts have jitter.
+        play(course, ttl_s=15.0)
 
 
 def test_server_that_dropped_a_request_is_retried_in_time():
