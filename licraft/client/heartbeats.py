@@ -252,7 +252,9 @@ class HeartbeatSender:
                     # Every server has been tried. Give slow ones time to respond before the next
                     # round.
                     attempt.walk = walk(await self._wait_for_slow_servers(attempt, asking))
-                elif said is _HeartbeatOutcome.NOBODY or (said and tries >= servers):
+                elif said is _HeartbeatOutcome.NOBODY or (
+                    said and tries >= servers and attempt.slow_until is None
+                ):
                     break
             for renewal in attempt.waiting:
                 self._schedule_retry(renewal, attempt.told_s)

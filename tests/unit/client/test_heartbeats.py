@@ -326,6 +326,21 @@ def test_a_hanging_handshake_does_not_delay_resending_a_dropped_request():
         play(course, ttl_s=15.0)
 
 
+def test_a_slow_response_is_still_awaited_after_a_retried_server_refuses():
+    async def course(world: World):
+        (hold,) = world.client(world.alpha)
+        world.alpha.takes_s = 12.0
+        world.beta.state = world.gamma.state = "refuses"
+        await next_heartbeat(world, world.alpha)
+        await asyncio.sleep(3.0)
+        world.beta.state, world.beta.says = "up", Problem(503, "recovering", "")
+        await asyncio.sleep(9.1)
+        assert world.beta.asked_s
+        assert hold.current_validity().state is SeatState.HELD
+
+    play(course)
+
+
 def test_server_that_dropped_a_request_is_retried_in_time():
     """No server answers the first requests; then all work again."""
 
