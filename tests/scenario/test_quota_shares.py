@@ -277,3 +277,15 @@ async def test_checkin_through_another_server_frees_the_share_at_once(pool):
         await cycle(pool, first)
         await pool.advance(0.1)
         assert count_committed(pool, TakeRight, before) == 0
+
+
+async def test_checkout_that_a_share_covers_can_be_replaced_by_a_larger_one(pool):
+    async with pool:
+        first, _ = await install(pool, EACH.format(3))
+        old = await take(pool, first, count=2)
+        assert shared(pool) == 2
+        began_s = pool.now()
+        new = await take(pool, first, count=3, instead_of=old.token)
+        assert isinstance(new, Authorization), new
+        assert pool.now() < began_s + 0.5
+        assert await take_all(pool, first) == 0

@@ -406,6 +406,8 @@ class QuotaClaimer:
         """Return how many seats ending the checkout `old` frees in every quota of `demand`."""
         if old is None or old.feature != request.feature:
             return 0
+        if old.id in self.shares.by_checkout:
+            return 0  # Its share still counts, until it has been returned.
         claim = self._state.rights.held.get(old.id)
         return old.count if claim is None or set(demand.keys) <= set(claim.keys) else 0
 
