@@ -10,7 +10,7 @@ from collections.abc import Awaitable
 
 from licraft.schema.checkouts import HeartbeatRequest
 from licraft.server.admin.release_requests import HeartbeatHandler, ReleaseRequests
-from licraft.server.checkout.heartbeat import HeartbeatCheckinHandler, HeartbeatsResult
+from licraft.server.checkout.heartbeat import HeartbeatsResult
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.draining import ServerDrainer
 from licraft.server.license.manager import LicenseManager
@@ -30,14 +30,14 @@ class HeartbeatHandlerSelector:
         lease: ServerLease,
         grants: GrantManager,
         keeper: LicenseManager,
-        holders: HeartbeatCheckinHandler,
+        renew: HeartbeatHandler,
         draining: ServerDrainer,
         asks: ReleaseRequests,
     ) -> None:
         self._lease = lease
         self._grants = grants
         self._keeper = keeper
-        self._holders = holders
+        self._renew = renew
         self._draining = draining
         self._asks = asks
 
@@ -47,7 +47,7 @@ class HeartbeatHandlerSelector:
             return self._asks.wrap_heartbeat_handler(self._handle_while_draining)
         if self._keeper.expiry.is_any_past_grace():
             return self._asks.wrap_heartbeat_handler(self._handle_after_expiry)
-        return self._asks.wrap_heartbeat_handler(self._holders.heartbeat)
+        return self._asks.wrap_heartbeat_handler(self._renew)
 
     def _handle_while_draining(self, request: HeartbeatRequest) -> _Result:
         refusal = self._draining.redirect_heartbeat(request.tokens)
@@ -58,5 +58,5 @@ class HeartbeatHandlerSelector:
     def _handle_after_expiry(self, request: HeartbeatRequest) -> _Result:
         """Renew checkouts, except those of expired features whose grace period has ended."""
         return self._keeper.expiry.reject_expired_in_heartbeat(
-            request, self._grants.token_issuer, self._holders.heartbeat
+            request, self._grants.token_issuer, self._renew
         )

@@ -152,17 +152,18 @@ class LicenseServer:
         self.checkout: _CheckoutHandler = clients.checkouts.checkout
         self.heartbeat: HeartbeatHandler = clients.heartbeat_checkin.heartbeat
         self.checkin = clients.heartbeat_checkin.checkin
-        self._heartbeats = HeartbeatHandlerSelector(
-            lease,
-            grants,
-            license_manager,
-            clients.heartbeat_checkin,
-            self._draining,
-            admin.release_requests,
+        self._renew_forwarded: HeartbeatHandler = partial(
+            clients.heartbeat_checkin.heartbeat, is_forwarded=True
         )
-        renew = partial(clients.heartbeat_checkin.heartbeat, is_forwarded=True)
+        self._heartbeats, self._forwarded_heartbeats = (
+            HeartbeatHandlerSelector(
+                lease, grants, license_manager, renew, self._draining, admin.release_requests
+            )
+            for renew in (self.heartbeat, self._renew_forwarded)
+        )
         peers.register(
-            FORWARD_RPC, lambda _, batch: clients.forwarder.handle_forwarded(batch, renew)
+            FORWARD_RPC,
+            lambda _, batch: clients.forwarder.handle_forwarded(batch, self._renew_forwarded),
         )
 
         # The other requests that a policy may deny.
@@ -285,6 +286,7 @@ class LicenseServer:
         status = self.engine.status()
         self.lease.tick(status)
         self.heartbeat = self._heartbeats.select_handler()
+        self._renew_forwarded = self._forwarded_heartbeats.select_handler()
         self.clients.terminator.tick()
         self._defer_checkouts_while_policy_loads()
         self._renewals.tick(status)

@@ -21,6 +21,7 @@ from licraft.schema.checkouts import (
     HeartbeatRequest,
 )
 from licraft.schema.policies import PolicyRequest
+from licraft.schema.release_requests import AskRequest
 from licraft.server.checkout.heartbeat_forwarding import FORWARD_RPC
 
 ANN = ClientInfo(id="ann's secret", user="ann")
@@ -57,6 +58,17 @@ async def test_heartbeats_at_other_servers_renew_the_seat_where_it_is():
             assert result.server == "alpha"
         assert (in_use(pool, "alpha"), used(pool)) == (1, 1)
         assert count_committed(pool, Claim, index) == 0
+
+
+async def test_a_forwarded_heartbeat_delivers_a_release_request():
+    async with make_failover_pool() as pool:
+        await pool.install({"cad": 6})
+        _, seat = await pool.checkout("alpha", REQUEST)
+        await pool.server("alpha").admin.release_requests.create(AskRequest(seat.id, "bob"))
+        await pool.advance(1.0)
+        result = await send_one_heartbeat(pool, "beta", seat.token)
+        assert result.server == "alpha"
+        assert result.ask.by == "bob"
 
 
 async def test_a_burst_of_heartbeats_takes_few_rpcs():
