@@ -289,3 +289,34 @@ async def test_checkout_that_a_share_covers_can_be_replaced_by_a_larger_one(pool
         assert isinstance(new, Authorization), new
         assert pool.now() < began_s + 0.5
         assert await take_all(pool, first) == 0
+
+
+async def test_share_of_a_failed_server_does_not_keep_a_request_out_of_the_queue(pool):
+    async with pool:
+        lost, other = await install(pool, EACH.format(2))
+        await cycle(pool, lost)
+        pool.crash(lost)
+        seat = await take(pool, other)
+        waiting = asyncio.create_task(take(pool, other, wait=30.0))
+        await pool.advance(0.5)
+        assert len(pool.server(other).grants.queue("cad").waiters) == 1
+        began_s = pool.now()
+        await pool.checkin(other, seat.token)
+        assert isinstance(await waiting, Authorization)
+        assert pool.now() < began_s + 0.5
+
+
+async def test_idle_share_of_a_second_limit_does_not_delay_a_waiting_request(pool):
+    async with pool:
+        rules = EACH.format(3) + "- limit: cad\n  for: everyone\n  together: 4\n"
+        first, second = await install(pool, rules)
+        seat = await take(pool, second)
+        await pool.advance(2.0)
+        waiting = asyncio.create_task(take(pool, second, count=3, wait=30.0))
+        await pool.advance(7.0)
+        await cycle(pool, first, "bob", 2)
+        assert shared(pool)
+        began_s = pool.now()
+        await pool.checkin(second, seat.token)
+        assert isinstance(await waiting, Authorization)
+        assert pool.now() < began_s + 1.0

@@ -215,8 +215,13 @@ class SeatAcquirer:
         if isinstance(plans, tuple):
             condition = None if is_over else self.evaluator.evaluate(attempt)
             return plans if condition is None else await self._wait_then_grant(attempt, condition)
-        if not attempt.has_recalled_shares and await self._recall_blocking_shares(attempt, plans):
-            return None
+        if not attempt.has_recalled_shares and (keys := self._find_blocking_shares(attempt, plans)):
+            if is_over and not attempt.timeouts.resumes:
+                attempt.has_recalled_shares = True
+                self._waiting.pause_waiting(attempt.waiter)
+                await self._claimer.shares.recall(keys)
+                return None
+            self._claimer.shares.start_recall(keys)  # It waits in the queue, to keep its position.
         for request, plan in plans if is_over else ():
             if (done := await self._check_quotas_at_deadline(attempt, request, plan)) is not True:
                 return (request, done) if isinstance(done, Problem) else None
@@ -298,8 +303,6 @@ class SeatAcquirer:
             # The client's previous request timed out, but the client is still waiting.
             queue.denied = max(0, queue.denied - 1)
         attempt.has_waited = True
-        if waits:
-            attempt.has_recalled_shares = False
         decision = waiter.decision
         self._grants.serve_queue(queue)
         self._borrower.borrow_if_needed(queue, acquire_request.reason)
@@ -336,18 +339,14 @@ class SeatAcquirer:
 
     # -- quotas -----------------------------------------------------------------------------
 
-    async def _recall_blocking_shares(self, attempt: AcquireAttempt, plans: GrantPlans) -> bool:
-        """Recall the shares of any limit that blocks a request; return whether there were any."""
+    def _find_blocking_shares(self, attempt: AcquireAttempt, plans: GrantPlans) -> list[str]:
+        """Return the quota counters that include shares, for each part that a quota blocks."""
         keys: list[str] = []
         for request, plan in plans:
             shared = self._claimer.shares.shared_counters(plan.demand)
             if shared and self.evaluator.check_quotas(attempt.waiter, request, plan).blocker:
                 keys += shared
-        if keys:
-            attempt.has_recalled_shares = True
-            self._waiting.pause_waiting(attempt.waiter)
-            await self._claimer.shares.recall(keys)
-        return bool(keys)
+        return keys
 
     async def _check_quotas_at_deadline(
         self, attempt: AcquireAttempt, request: CheckoutRequest, plan: GrantPlan

@@ -89,7 +89,7 @@ class AcquireAttempt:
         self.was_rejected = False
         """Whether the state machine has rejected a quota claim for this request."""
         self.has_recalled_shares = False
-        """Whether the request has recalled shares of its limits since it last waited."""
+        """Whether the request has already waited for a recall of shares."""
         self.is_final_check = False
         """Whether the request is about to be denied, and is only checking that the reason still
         applies.

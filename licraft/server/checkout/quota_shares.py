@@ -7,7 +7,8 @@ counts a share whether or not it is in use, so no limit can be exceeded.
 An idle share must not get a request denied, so shares are kept to a minimum:
 
 * A server has shares only while it is busy, and returns each after a few idle seconds.
-* A request that a share may be blocking recalls it, and waits until it has been returned.
+* A request that a share may be blocking recalls it, and is not denied before it has been returned.
+* No server keeps a share of a limit for which a request is waiting.
 * Shares never cover the last seat of a limit, because a failed server cannot return them.
 
 Only the server's memory links a checkout to its share. A checkout therefore gets a quota claim of
@@ -219,9 +220,12 @@ class QuotaShares:
             self._requests = 0
         if not self._sweeps.start_if_due(now) and keeps:
             return []
-        recalled = self._recalled_until_s = {
+        self._recalled_until_s = {
             key: until_s for key, until_s in self._recalled_until_s.items() if until_s > now
         }
+        if not self.by_id:
+            return []
+        wanted = self._quota_waiters.awaited_limit_keys().union(self._recalled_until_s)
         for id in list(self.by_checkout):
             self.end_use(id)
         closed = [
@@ -230,7 +234,7 @@ class QuotaShares:
             if share.is_closed
             or not keeps
             or now > share.used_s + (_MAX_IN_USE_S if share.checkout else _MAX_IDLE_S)
-            or (recalled and any(key in recalled for key, _ in share.limits))
+            or (wanted and any(key in wanted for key, _ in share.limits))
         ]
         for share in closed:
             if not (share.is_closed or share.checkout):
@@ -247,8 +251,8 @@ class QuotaShares:
         counts = self._replicated.state.rights.counts
         return [key for key in demand.keys if _PREFIX + key in counts] if demand else []
 
-    async def recall(self, keys: Sequence[str]) -> None:
-        """Have all servers return their shares of these counters, and wait until they have."""
+    def start_recall(self, keys: Sequence[str]) -> None:
+        """Ask all servers to return their shares of these counters."""
         context = self._context
         asked_until_s = self._now() + _RECALLED_FOR_S - RECALL_TIMEOUT_S / 2
         if new := [key for key in keys if self._recalled_until_s.get(key, 0.0) < asked_until_s]:
@@ -256,6 +260,11 @@ class QuotaShares:
             for server in context.state.servers.values():
                 if server.is_active and server.name != context.name:
                     context.tasks.start(self._send_recall(server.name, new))
+
+    async def recall(self, keys: Sequence[str]) -> None:
+        """Have all servers return their shares of these counters, and wait until they have."""
+        context = self._context
+        self.start_recall(keys)
         await context.wait_until(
             lambda: all(_PREFIX + key not in context.state.rights.counts for key in keys),
             RECALL_TIMEOUT_S,

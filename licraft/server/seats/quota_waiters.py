@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
+from itertools import chain
 
 from licraft.core.commands import NoteWaiters
 from licraft.core.wait_queue import QuotaWaiters
@@ -71,6 +72,15 @@ class QuotaWaiterRegistry:
             if quota in server.quota_turns:
                 return True
         return quota in self._waiters
+
+    def awaited_limit_keys(self) -> set[str]:
+        """Return the counter keys of the limits that requests are waiting on, on any server."""
+        published = (server.quota_turns for server in self._replicated.state.servers.values())
+        return {
+            quota.rpartition(LIMIT_SEPARATOR)[0]
+            for quota in chain(self._waiters, *published)
+            if LIMIT_SEPARATOR in quota
+        }
 
     def seats_ahead(
         self, quota: str, order: QueueOrder, fits: Callable[[int], bool] | None = None
