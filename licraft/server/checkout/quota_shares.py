@@ -95,7 +95,8 @@ class QuotaShares:
         self._has_checkout = has_checkout
         self.by_id: dict[str, Share] = {}
         self.by_checkout: dict[str, Share] = {}
-        self._idle: dict[tuple[_Limits, int], list[Share]] = {}
+        self._idle: dict[tuple[_Limits, int], dict[str, Share]] = {}
+        """The idle shares by their limits and seat count, and then by ID."""
         self._recalled_until_s: dict[str, float] = {}
         self._epoch = 0, 0
         self._serial = self._requests = 0
@@ -123,7 +124,7 @@ class QuotaShares:
         idle = self._idle.get((demand.limits, count))
         if not idle or not self._may_cover(id, demand, 0):
             return False
-        share = idle.pop()
+        _, share = idle.popitem()
         if share.id not in self._replicated.state.rights.held:
             share.is_closed = True  # The request for it was canceled before it was committed.
             return False
@@ -202,7 +203,7 @@ class QuotaShares:
         if self._grants.ledger.get(LINGERING + id) is not None:
             share.checkout, share.is_closed = LINGERING + id, True
         elif not share.is_closed:
-            self._idle.setdefault((share.limits, share.count), []).append(share)
+            self._idle.setdefault((share.limits, share.count), {})[share.id] = share
 
     def discard(self, share_id: str) -> None:
         """Forget a share that is closed, or that was never committed."""
@@ -237,11 +238,11 @@ class QuotaShares:
             or (wanted and any(key in wanted for key, _ in share.limits))
         ]
         for share in closed:
-            if not (share.is_closed or share.checkout):
-                self._idle[share.limits, share.count].remove(share)
             share.is_closed = True
-            if not self._idle.get((share.limits, share.count), True):
-                del self._idle[share.limits, share.count]
+            idle = self._idle.get((share.limits, share.count), {})
+            idle.pop(share.id, None)
+            if not idle:
+                self._idle.pop((share.limits, share.count), None)
             if share.checkout:
                 self._sweeps.due_s = now  # It is returned once its checkout has its own claim.
         return closed
