@@ -73,7 +73,7 @@ def measure(options: argparse.Namespace) -> FailoverResult:
     """Start a pool and its clients, kill their server, and watch the failover."""
     feature, clients = LIMITED_FEATURE if options.limit else FEATURE, options.clients
     in_go = clients - _PYTHON_CLIENTS
-    start_s = 1.0 if options.mass_start else max(options.ttl / 3, clients / 1000)
+    start_s = 0.0 if options.mass_start else max(options.ttl / 3, clients / 1000)
     setup = PoolSetup(https=True, proofs=True, user_limit=int(options.limit))
     environ = {"LICRAFT_TTL": f"{options.ttl}s"}
     with run_licraft_pool(
@@ -91,9 +91,10 @@ def measure(options: argparse.Namespace) -> FailoverResult:
                 pool, pool.urls[victim], feature, in_go, start_s, released=options.released
             ) as go,
         ):
-            _wait_for(go.report, lambda r: r.held + sum(r.lost.values()) == in_go)
-            if not options.mass_start:
-                _wait_for(go.report, lambda r: r.settled == r.held)
+            _wait_for(go.report, lambda r: r.held == in_go or bool(r.lost))
+            started = _wait_for(go.report, lambda r: options.mass_start or r.settled == r.held)
+            if started.lost:
+                sys.exit(f"seats were lost before the server was killed: {started}")
             victim_bytes = sum(map(resident_bytes, pids[victim]))
             with _watch_survivors(pool, others, feature) as log:
                 began_cpu_s = [cpu_time_s([pool.nodes[name].pid]) for name in survivors]
@@ -238,7 +239,7 @@ def build_parser() -> argparse.ArgumentParser:
         "--silent": "freeze the server, so that its connections stay open",
         "--follower": "kill a follower instead of the leader",
         "--limit": "limit each user to one seat, so that every seat has a quota claim",
-        "--mass-start": "start all clients in one second, and kill before their heartbeats spread",
+        "--mass-start": "start all clients as fast as possible, and kill the server at once",
         "--released": "imitate the Python clients of earlier releases",
     }.items():
         parser.add_argument(flag, action="store_true", help=text)

@@ -35,6 +35,9 @@ type client struct {
 	lost        bool
 }
 
+// checkoutSlots keeps the clients from starting faster than the server can grant their seats.
+var checkoutSlots = make(chan bool, 8)
+
 type serverList struct {
 	Version int64
 	List    []struct{ Name, URL string }
@@ -60,9 +63,11 @@ func newClient(number int) *client {
 }
 
 func (c *client) run() {
+	checkoutSlots <- true
 	c.Lock()
 	defer c.Unlock()
 	c.checkOut()
+	<-checkoutSlots
 	for c.isValid() {
 		c.waitFor(min(c.dueAt-now(), c.remainingS()), func() bool { return false })
 		c.renew()

@@ -32,6 +32,7 @@ async def fail_over_within(pool: InProcessPool, tokens: list[str], seconds: floa
 
 
 async def fill_gamma(pool: InProcessPool) -> list[str]:
+    pool.log.latency_s = (0.0005, 0.001)
     await pool.install({"cad": CLIENTS})
     return [await must_checkout(pool, "gamma") for _ in range(CLIENTS)]
 
