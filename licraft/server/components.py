@@ -141,6 +141,7 @@ class ClientComponents:
         self.quotas = quotas = QuotaClaimer(context, grants, rules, responses, proof_signer, codes)
         # A checkout that a share covers needs its own quota claim before it moves.
         grants.before_handover = quotas.claim_before_handover
+        moves.may_move = quotas.can_compute_claims
         moves.before_adoption = quotas.claim_before_adoption
         self.seat_modes = seat_modes = SeatModes(context, grants, rules, license_manager, codes)
         self.admission = admission = AdmissionController(

@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from support.scenario_helpers import count_committed
+from support.scenario_helpers import count_committed, heartbeat_and_confirm, slow_threads
 
 from licraft.core.commands import EndRights, TakeRight
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
@@ -214,6 +214,26 @@ async def test_checkout_is_counted_after_a_handover(pool):
         assert (await pool.heartbeat(second, seat.token))[0].status == "adopted"
         await pool.until(lambda: not shared(pool), "the share is returned")
         assert await take_all(pool, first) == 1
+
+
+@pytest.mark.usefixtures("no_rescans", "handovers")
+@pytest.mark.parametrize("move", ["handover", "adoption"])
+async def test_checkout_does_not_move_uncounted_while_the_policy_loads(pool, monkeypatch, move):
+    async with pool:
+        first, second = await install(pool, EACH.format(2))
+        seat = await take(pool, first)
+        pool.crash(first)
+        with monkeypatch.context() as patch:
+            slow_threads(patch, 15.0)
+            if move == "adoption":
+                pool.crash(second)
+            pool.start(second if move == "adoption" else first)
+            await pool.advance(0.1)
+        await pool.advance(8.0)
+        while (result := await heartbeat_and_confirm(pool, second, seat.token)).status != "adopted":
+            assert result.status == "pending"
+            await pool.advance(0.01 + result.retry_after)
+        assert pool.server(second).state.rights.held[seat.id].servers == (second,)
 
 
 async def test_share_is_kept_after_a_restart_until_its_checkout_is_counted(pool, monkeypatch):

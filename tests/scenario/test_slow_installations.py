@@ -2,7 +2,7 @@
 
 import asyncio
 
-from test_slow_policy_parsing import slow_threads
+from support.scenario_helpers import slow_threads
 
 from licraft.testing import InProcessPool
 

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from support.scenario_helpers import slow_threads
 
 from licraft.errors import PeerUnreachable
 from licraft.schema.checkouts import (
@@ -24,27 +25,6 @@ TWO_TOGETHER = "number: {}\nrules:\n- limit: cad\n  for: everyone\n  together: 2
 @pytest.fixture(name="pool")
 def pool_fixture():
     return InProcessPool()
-
-
-def slow_threads(monkeypatch, takes_s: float = SLOW_S):
-    """Make work in executor threads take `takes_s` of virtual time, instead of finishing
-    immediately.
-    """
-    loop = asyncio.get_running_loop()
-    do = loop.run_in_executor
-
-    def do_slowly(executor, work, *given):
-        done = loop.create_future()
-        loop.call_later(takes_s, lambda: do(None, work, *given).add_done_callback(pass_on))
-
-        def pass_on(result):
-            if not done.cancelled():
-                fault = result.exception()
-                done.set_result(result.result()) if fault is None else done.set_exception(fault)
-
-        return done
-
-    monkeypatch.setattr(loop, "run_in_executor", do_slowly)
 
 
 def request(user: str, feature: str = "cad", id: str | None = None) -> CheckoutRequest:
@@ -86,7 +66,7 @@ async def test_denied_user_gets_no_seat_while_the_policy_is_parsed(pool, monkeyp
         await pool.install({"cad": 9, "sim": 9})
         server = pool.server(pool.leader)
         _, seat = server.checkout(request("bob"))
-        slow_threads(monkeypatch)
+        slow_threads(monkeypatch, SLOW_S)
         installing = await install(pool, NOT_BOB)
         begun_s = pool.now()
         several = CheckoutsRequest({"cad": 1, "sim": 1}, client=ClientInfo(user="bob"))
@@ -108,7 +88,7 @@ async def test_no_request_waits_if_all_servers_preload_the_policy(pool, monkeypa
     """The other servers parse the policy before it is committed."""
     async with pool:
         await pool.install({"cad": 9})
-        slow_threads(monkeypatch)
+        slow_threads(monkeypatch, SLOW_S)
         installing = await install(pool, NOT_BOB, announced=True)
         begun_s = pool.now()
         found = [
@@ -125,7 +105,7 @@ async def test_newly_allowed_user_is_granted_while_the_policy_is_parsed(pool, mo
         server = pool.server(pool.leader)
         await (await install(pool, NOT_BOB))
         assert await outcome_of(server.checkout(request("bob"))) == "excluded"
-        slow_threads(monkeypatch)
+        slow_threads(monkeypatch, SLOW_S)
         installing = await install(pool, BOB_AGAIN)
         assert await outcome_of(server.checkout(request("bob"))) == 201
         assert await outcome_of(server.checkout(request("carl"))) == "excluded"
@@ -138,7 +118,7 @@ async def test_a_started_server_reads_its_policy_before_it_grants(pool, monkeypa
         await (await install(pool, NOT_BOB))
         name = next(name for name in pool.running if name != pool.leader)
         pool.crash(name)
-        slow_threads(monkeypatch)
+        slow_threads(monkeypatch, SLOW_S)
         server = pool.start(name)
         await pool.until(server.may_grant, "it may grant")
         assert await outcome_of(server.checkout(request("bob"))) == "excluded"
@@ -147,7 +127,7 @@ async def test_a_started_server_reads_its_policy_before_it_grants(pool, monkeypa
 async def test_latest_of_two_policies_applies(pool, monkeypatch):
     async with pool:
         await pool.install({"cad": 9})
-        slow_threads(monkeypatch)
+        slow_threads(monkeypatch, SLOW_S)
         first = await install(pool, NOT_BOB)
         await first
         second = await install(pool, BOB_AGAIN)
@@ -163,7 +143,7 @@ async def test_limits_hold_while_another_policy_is_read(pool, monkeypatch):
         await (await install(pool, TWO_TOGETHER.format(1)))
         await pool.advance(1.0)
         assert await outcome_of(pool.server(pool.leader).checkout(request("ann"))) == 201
-        slow_threads(monkeypatch)
+        slow_threads(monkeypatch, SLOW_S)
         installing = await install(pool, "# Another line.\n" + TWO_TOGETHER.format(2))
         names = pool.running * 2
         asked = [outcome_of(pool.server(name).checkout(request("bob"))) for name in names]

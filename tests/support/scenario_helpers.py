@@ -1,5 +1,6 @@
 """Shorthands for client requests in scenario tests. They all use the feature `cad`."""
 
+import asyncio
 from collections.abc import Callable
 
 from licraft.core.codec import decode_entry
@@ -76,3 +77,24 @@ def fate_of(kind: type[Command], fate: Fate) -> Callable[[str, bytes], Fate]:
         return fate if found else COMMITTED
 
     return choose
+
+
+def slow_threads(monkeypatch, takes_s: float):
+    """Make work in executor threads take `takes_s` of virtual time, instead of finishing
+    immediately.
+    """
+    loop = asyncio.get_running_loop()
+    do = loop.run_in_executor
+
+    def do_slowly(executor, work, *given):
+        done = loop.create_future()
+        loop.call_later(takes_s, lambda: do(None, work, *given).add_done_callback(pass_on))
+
+        def pass_on(result):
+            if not done.cancelled():
+                fault = result.exception()
+                done.set_result(result.result()) if fault is None else done.set_exception(fault)
+
+        return done
+
+    monkeypatch.setattr(loop, "run_in_executor", do_slowly)

@@ -261,11 +261,15 @@ class QuotaClaimer:
 
     # -- shares -------------------------------------------------------------------------------
 
+    def can_compute_claims(self) -> bool:
+        """Return False while a policy that has quotas is being parsed, as after a restart."""
+        return self._rules.loading is None or not self._state.rights.policy
+
     def claim_before_handover(self, id: str) -> None:
         """Propose a claim for a checkout that is about to move away, if it has none of its own."""
         if (share := self.shares.by_checkout.get(id)) is not None:
             share.is_closed = True
-        if self._state.rights.policy and self._rules.loading is None:
+        if self._state.rights.policy and self.can_compute_claims():
             self._claim_for_checkouts([self._grants.ledger.get(id)])
 
     def claim_before_adoption(self, fields: TokenFields) -> Callable[[], None] | None:
@@ -275,7 +279,7 @@ class QuotaClaimer:
         the result once the outcome of the adoption is known.
         """
         id, rights = fields.id, self._state.rights
-        if rights.held.get(id, _NO_CLAIM).keys or self._rules.loading or is_step_checkout(id):
+        if rights.held.get(id, _NO_CLAIM).keys or is_step_checkout(id):
             return None
         demand = self._rules.quota_demand(fields.feature, fields.client_info)
         if demand is None or not self.shares.shared_counters(demand):

@@ -17,6 +17,7 @@ from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.commands import Adopt, Claim, HandOver
 from licraft.core.events import CheckoutMoved
 from licraft.core.state import PoolState
+from licraft.errors import NotExecuted
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.proposer import Proposer
 from licraft.server.consensus.server_lease import ServerLease
@@ -77,6 +78,8 @@ class CheckoutMover:
         self._buffered_moves: list[CheckoutMoved] = []
         self._buffered_index = 0
         self._has_missed_moves = False
+        # Returns whether a checkout could be given a quota claim now (see `QuotaClaimer`).
+        self.may_move: Callable[[], bool] = lambda: True
         # Called before an adoption is proposed. It may return a function to call after the outcome
         # (see `QuotaClaimer`).
         self.before_adoption: Callable[[TokenFields], Callable[[], None] | None] = lambda _: None
@@ -149,7 +152,12 @@ class CheckoutMover:
     def adopt(
         self, fields: TokenFields, issuer: str, down_index: int
     ) -> asyncio.Future[CommandOutcome]:
-        """Propose adopting a checkout from a server marked down at log index `down_index`."""
+        """Propose adopting a checkout from a server marked down at log index `down_index`.
+
+        Raise `NotExecuted` if the client should try again.
+        """
+        if not self.may_move():
+            raise NotExecuted("the policy is still being loaded")
         known = self._adoptions.get(fields.id)
         if known is not None:
             return known[0]
@@ -181,7 +189,7 @@ class CheckoutMover:
         if event.issuer != self._server or not lease.is_valid() or lease.recovery_remaining_s():
             return
         ledger = self._grants.ledger
-        if ledger.is_being_handed_over(event.id):
+        if ledger.is_being_handed_over(event.id) or not self.may_move():
             return
         known = ledger.get(event.id)
         fits = known is not None and (known.feature, known.count) == (event.feature, event.count)
