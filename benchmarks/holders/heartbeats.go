@@ -52,7 +52,8 @@ func (c *client) renew() {
 		a.waitForResponse(latest)
 		if latest.outcome == nobody && a.unanswered() > 0 {
 			walk = c.walk(a.from, trustHome, a.waitForSlowServers())
-		} else if latest.outcome == nobody || (latest.outcome != running && tries >= servers) {
+		} else if latest.outcome == nobody ||
+			(latest.outcome != running && tries >= servers && a.slowUntil == 0) {
 			break
 		}
 	}
@@ -109,7 +110,13 @@ func (a *attempt) retryPendingAtOwningServer() {
 
 func (a *attempt) waitForResponse(h *heartbeat) {
 	done := func() bool { return !a.waiting || h.outcome != running }
-	a.waitFor(forever, func() bool { return done() || h.owner != "" })
+	connectS := forever
+	if a.slowUntil != 0 {
+		connectS = a.slowUntil - now()
+	}
+	if !a.waitFor(connectS, func() bool { return done() || h.owner != "" }) {
+		return
+	}
 	waitS := a.timeouts.failoverS(a.ttlS, a.remainingS())
 	if h.owner == a.from && a.requestsTo(a.from) == 1 {
 		waitS = a.timeouts.owningServerS(a.ttlS, a.remainingS())
