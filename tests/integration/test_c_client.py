@@ -14,6 +14,7 @@ import ssl
 import subprocess
 import sys
 import time
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -37,6 +38,7 @@ from client_fakes import FakePool, Hang, Lose, Reply, eventually
 from client_responses import BEAT, CHECKIN, GRANT, heartbeat_reply, moved, problem
 from client_responses import pool_fixture as pool_fixture
 from docs.page import File, steps
+from support.company_ca import CompanyCa
 from test_client_lifecycle import authority as authority
 from test_pool_proof import bound_code, install, license_request
 
@@ -185,6 +187,32 @@ def test_failover_passes_over_a_server_that_accepts_no_connection(pool, begin):
     alpha.stop()
     eventually(lambda: len(gamma.calls(BEAT)) > 1)
     assert gamma.calls(BEAT)[1]["tokens"][0].endswith("|gamma|2")
+
+
+@pytest.mark.soak
+def test_failover_waits_for_a_slow_handshake_in_the_second_half_of_the_ttl(commands, tmp_path):
+    files = CompanyCa(tmp_path).issue("server", "127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(files.cert, files.key)
+    handshakes = []
+
+    def delay_handshake(*_):
+        handshakes.append(time.monotonic())
+        time.sleep(3.0)  # longer than the connection timeout after one failure
+
+    with (
+        closing(FakePool(2, context)) as pool,
+        closing(CProgram(commands, pool.urls[:1], ca=files.ca)) as program,
+    ):
+        pool.ttl = 24
+        alpha, beta = pool.members
+        alpha.always[BEAT] = heartbeat_reply("pending", retry_after=0.5)
+        assert program.do("checkout 0 cad") == "checkout 0"
+        time.sleep(pool.ttl / 2)  # The client's clock cannot be advanced.
+        context.sni_callback = delay_handshake
+        alpha.stop()
+        eventually(lambda: beta.calls(BEAT))
+        assert len(handshakes) == 1
 
 
 @pytest.mark.parametrize("lost", ["", "checkin"])

@@ -25,13 +25,15 @@ static double heartbeat_timeout(struct client *client, struct seat **batch, int 
 
 /* Return how long a failover waits for a connection to `server`, or 0 for the whole heartbeat
    timeout. The clients of a failed server all try the leader first, and this timeout passes those
-   that it has no time for on to the next server. It grows with each failure, for slow networks. */
+   that it has no time for on to the next server. It grows with each failure, for slow networks.
+   It applies only in the first half of the TTL, which leaves time for a slow handshake. */
 static double connect_timeout(struct client *client, const struct seat *seat,
                               const struct server *server) {
     lock();
     double timeout_s = max_of(1, 3 * client->slowest_s) * (1 + seat->failures);
     timeout_s *= 1 + random_fraction(client) / 3;
-    if (server == seat->home || server->listed != 1) timeout_s = 0;
+    int is_urgent = clock_s() > seat->sent_at + seat->ttl / 2;
+    if (is_urgent || server == seat->home || server->listed != 1) timeout_s = 0;
     unlock();
     return timeout_s;
 }
