@@ -149,7 +149,7 @@ class CheckoutHistory:
     def can_use_summary(self, summary: LogSummary) -> bool:
         """Return whether the report can do without the events of a summary's plain checkouts.
 
-        A summary lacks the details for a row, so it must be outside the period.
+        A summary has too few details for a row, so it must be outside the period.
         """
         begin_ms = self._period.begin_ms - LOOP_WINDOW_MS
         end_ms = self._period.begin_ms + self._period.length_ms + LOOP_WINDOW_MS
