@@ -21,7 +21,6 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass, field
-from operator import itemgetter
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -79,9 +78,12 @@ def measure(options: argparse.Namespace) -> FailoverResult:
     with run_licraft_pool(
         3, {feature: clients}, environ, None, options.processes, setup=setup
     ) as pool:
-        status = _wait_for(lambda: _fetch_status(pool, pool.urls["alpha"]), itemgetter("leader"))
-        leader = parse_machine_name(status["leader"])
-        victim = next(name for name in pool.nodes if (name == leader) != options.follower)
+        # Whichever server is elected hands the leadership to the first one.
+        first, second, _ = pool.nodes
+        status = _wait_for(
+            lambda: _fetch_status(pool, pool.urls[first]), lambda found: found["leader"] == first
+        )
+        victim = second if options.follower else first
         others = [s for s in status["servers"] if parse_machine_name(s["name"]) != victim]
         pids = {name: _server_pids(node.pid) for name, node in pool.nodes.items()}
         survivors = [name for name in pool.nodes if name != victim]
