@@ -35,8 +35,9 @@ RESERVE_BYTES = 256 * 1024 * 1024
 BLOCK_BYTES = 512 * 1024
 EARLIER = "earlier"
 SUMMARY_SUFFIX = ".summary"
+STEM_PATTERN = r"usage-[0-9]{6,9}-[0-9]{4}-[0-9]{2}-[0-9]{2}"
 
-_NAME = re.compile(r"usage-([0-9]{6,9})-([0-9]{4}-[0-9]{2}-[0-9]{2})\.jsonl(\.gz)?")
+_NAME = re.compile(rf"{STEM_PATTERN}\.jsonl(\.gz)?")
 _TIME = b'"time":"'
 _DAY_CHARS = 10
 

@@ -10,6 +10,7 @@ The server imports this module, so it must not import NumPy. `log_parts` compute
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import stat
 import struct
@@ -28,6 +29,7 @@ from licraft.server.usage.log_files import (
     BLOCK_BYTES,
     EARLIER,
     RESERVE_BYTES,
+    STEM_PATTERN,
     SUMMARY_SUFFIX,
     SelectedFile,
     list_usage_files,
@@ -38,6 +40,8 @@ from licraft.util.atomic_files import atomic_write
 
 _MAGIC = b"licraft summary\n"
 _HEADER = struct.Struct("<16sIQIQI")
+_NAME = re.compile(rf"{STEM_PATTERN}{re.escape(SUMMARY_SUFFIX)}(\.[0-9]+\.new)?")
+"""The name of a summary or its temporary file. `--dir` may contain a user's own files too."""
 _ABANDONED_S = 3600.0
 """The age at which a temporary file is taken to be left over from a process that was killed."""
 
@@ -142,6 +146,7 @@ def remove_orphaned_summaries(directory: Path) -> None:
         path
         for folder in (directory, directory / EARLIER)
         for path in folder.glob(f"usage-*{SUMMARY_SUFFIX}*")
+        if _NAME.fullmatch(path.name)
     ]
     wanted = set(map(summary_path, list_usage_files(directory))) if found else set()
     for path in found:

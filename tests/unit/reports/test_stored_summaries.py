@@ -172,6 +172,14 @@ def test_orphaned_and_abandoned_summaries_are_deleted(log):
     assert summaries(log) == others
 
 
+def test_other_files_in_the_directory_are_left_alone(log):
+    own = [log / "usage-2025.summary", log / "usage-000009-2025-11-09.summary.pdf"]
+    for path in own:
+        path.touch()
+    run(log, *USAGE)
+    assert all(path.exists() for path in own)
+
+
 def test_a_summary_has_the_permissions_of_its_log_file(log):
     list_usage_files(log)[0].chmod(0o660)
     run(log, *USAGE)
