@@ -145,6 +145,7 @@ def measure(options: argparse.Namespace) -> FailoverResult:
         "survivors that lost their lease": _join(sorted(log.without_lease)),
         "leaders, in order": _join(log.leaders[term] for term in sorted(log.leaders)),
         "error responses": _join(f"{n:,} {code}" for code, n in after.problems.items()),
+        "longest lag of the Go clients themselves": f"{after.worst_lag_s:.2f} s",
         "proofs verified": f"{after.proofs:,}",
     }
     checks = {

@@ -44,6 +44,7 @@ class HolderReport(msgspec.Struct, rename="pascal"):
     least_valid_s: float
     worst_request_s: float
     worst_renewal_s: float
+    worst_lag_s: float
     dials: int
     handshakes: int
     proofs: int
@@ -105,7 +106,8 @@ def run_go_holders(
         "StartS": start_s,
         "Released": released,
     }
-    environ, pipe = os.environ | {"GOMAXPROCS": "1"}, subprocess.PIPE
+    # The clients share their cores with the servers, so they trade memory for CPU time.
+    environ, pipe = os.environ | {"GOMAXPROCS": "1", "GOGC": "400"}, subprocess.PIPE
     with ExitStack() as running:
         processes = []
         for first in range(0, clients, _CLIENTS_PER_PROCESS):

@@ -69,7 +69,9 @@ func (c *client) run() {
 	c.checkOut()
 	<-checkoutSlots
 	for c.isValid() {
+		idleAt := now()
 		c.waitFor(min(c.dueAt-now(), c.remainingS()), func() bool { return false })
+		record(func(r *Report) { r.WorstLagS = max(r.WorstLagS, now()-max(c.dueAt, idleAt)) })
 		c.renew()
 	}
 }

@@ -44,6 +44,7 @@ type Report struct {
 	LeastValidS   float64        // the least validity that a seat had left at its renewal
 	WorstRequestS float64        // the slowest response, including its connection
 	WorstRenewalS float64        // the longest time from a due heartbeat to the seat's renewal
+	WorstLagS     float64        // the longest that a due heartbeat waited for this process
 	Dials         int            // TLS handshakes begun
 	Handshakes    int            // TLS handshakes completed
 	Proofs        int            // proofs verified

@@ -75,6 +75,7 @@ func newTransport(number int) *transport {
 	}
 	// No session is resumed: on real machines, each server's certificate is for another host.
 	t.tls = &tls.Config{RootCAs: roots, ServerName: "127.0.0.1"}
+	t.tls.InsecureSkipVerify = number%clientsPerVerifier != 0 // costs the server nothing
 	return t
 }
 
