@@ -61,6 +61,26 @@ def test_the_files_of_the_summaries_make_up_the_log(pool):
     assert (other.status_code, other.json()["field"]) == (400, "file")
 
 
+def list_shares(*options):
+    done = CliRunner().invoke(cli, ["report", "usage", "--by", "user", "--json", *options])
+    assert done.exit_code == 0, done.output
+    return json.loads(done.stdout)["shares"]
+
+
+def test_the_command_works_through_a_load_balancer_without_a_public_url(pool, monkeypatch):
+    """Each request for a file reaches the wrong server, unless its URL names the right one."""
+    stream = usage_logs.stream_response_body
+
+    def misroute(options, url, path):
+        is_pinned = url.endswith("/server-alpha")
+        return stream(options, url, path if is_pinned else path.replace("=alpha", "=beta"))
+
+    options = "--server", pool.urls["alpha"], "--token", pool.admin
+    expected = list_shares(*options)
+    monkeypatch.setattr(usage_logs, "stream_response_body", misroute)
+    assert list_shares(*options) == expected
+
+
 @pytest.mark.parametrize("is_released", [False, True])
 def test_the_command_agrees_with_the_events(pool, tmp_path, monkeypatch, is_released):
     """One summary is damaged, and an earlier release does not have the route at all."""
@@ -72,10 +92,6 @@ def test_the_command_agrees_with_the_events(pool, tmp_path, monkeypatch, is_rele
         paths.append(path)
         path = path.replace("summaries", "unknown") if is_released else path
         yield from stream(options, url, path)
-
-    def list_shares(*options):
-        done = CliRunner().invoke(cli, ["report", "usage", "--by", "user", "--json", *options])
-        return json.loads(done.stdout)["shares"]
 
     monkeypatch.setattr(usage_logs, "stream_response_body", record)
     UsageFiles(tmp_path).append(pool.lines)

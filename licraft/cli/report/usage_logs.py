@@ -16,13 +16,14 @@ from licraft.cli.common.checkout_paging import fetch_checkouts
 from licraft.cli.common.errors import CommandError
 from licraft.cli.common.messages import is_stderr_terminal
 from licraft.cli.common.options import PoolOptions
-from licraft.errors import Denied, LicraftError, PoolUnavailable
+from licraft.errors import Denied, InvalidRequest, LicraftError, PoolUnavailable
 from licraft.reports.log_events import CurrentCheckouts, UsageLogReader
 from licraft.reports.log_summary import LogPart
 from licraft.reports.periods import ReportPeriod
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.usage_report import UsageLogFile
 from licraft.server.usage.held_checkouts import collect_held_checkouts
+from licraft.util.value_parsing import relay_url
 
 if TYPE_CHECKING:
     from licraft.client import Client
@@ -177,8 +178,18 @@ def _fetch_log_parts(pool: PoolOptions, url: str, begin: str) -> Iterator[LogPar
         yield LogPart(_stream_log_lines(pool, url, begin))
         return
     for name, stored in files:
-        lines = _stream_lines(pool, url, "/v1/usage", {"from": begin, "file": name})
+        lines = _stream_file_lines(pool, url, begin, name)
         yield LogPart(lines, stored.summary, stored.damaged) if stored else LogPart(lines)
+
+
+def _stream_file_lines(pool: PoolOptions, url: str, begin: str, name: str) -> Iterator[bytes]:
+    """Stream one log file. Its `name` begins with the name of its server."""
+    query = {"from": begin, "file": name}
+    try:
+        yield from _stream_lines(pool, url, "/v1/usage", query)
+    except InvalidRequest:
+        # Another server responded: `url` is a load balancer that is not set as `public_url`.
+        yield from _stream_lines(pool, relay_url(url, name.partition("/")[0]), "/v1/usage", query)
 
 
 def _stream_log_lines(pool: PoolOptions, url: str, begin: str) -> Iterator[bytes]:
