@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from pathlib import Path
 
 import httpx
 import pytest
@@ -98,3 +99,18 @@ def test_the_command_agrees_with_the_events(pool, tmp_path, monkeypatch, is_rele
     found = list_shares("--server", pool.urls["alpha"], "--token", pool.admin)
     assert found == list_shares("--dir", str(tmp_path))
     assert sum("file=" in path for path in paths) == (0 if is_released else 2)
+
+
+def test_a_report_preempts_the_building_of_summaries(pool, request):
+    pool.stop("alpha")
+    for summary in list(folder(pool).rglob("*.summary")):
+        summary.unlink()
+    data = folder(pool).parent
+    (data / "summary-gate").touch()
+    request.addfinalizer((data / "summary-gate").unlink)
+    pool.start(changed="support.gated_counting")
+    pool.wait_ready()
+    (blocked,) = wait_for(lambda: list(data.glob("counting-*")), 90, "the summary job")
+    wait_for(lambda: download(pool, "/v1/usage/report").status_code == 200, 90, "the report")
+    assert not Path("/proc", blocked.name.removeprefix("counting-")).exists()
+    assert len(list(folder(pool).rglob("*.summary"))) == DAYS
