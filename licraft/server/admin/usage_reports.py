@@ -41,7 +41,11 @@ from licraft.server.usage.report_jobs import (
     ReportJob,
     SummaryJob,
 )
-from licraft.server.usage.summary_files import list_unsummarized_files, remove_orphaned_summaries
+from licraft.server.usage.summary_files import (
+    is_disk_nearly_full,
+    list_unsummarized_files,
+    remove_orphaned_summaries,
+)
 from licraft.server.usage.usage_log import UsageLog
 
 log = logging.getLogger(__name__)
@@ -143,7 +147,7 @@ class UsageReportService:
         self._summary_timer = IntervalTimer(SUMMARY_CHECK_S, context.now() + FIRST_SUMMARY_CHECK_S)
         self._summary_child = _ReportProcess()
         self._failed_files: set[Path] = set()
-        """The log files that got no summary in the last attempt, for example on a full disk."""
+        """The log files that got no summary in the last attempt, for example corrupt ones."""
         self._retry_timer = IntervalTimer(SUMMARY_RETRY_S)
         events.listeners.append(self._record_license_event)
 
@@ -215,7 +219,8 @@ class UsageReportService:
         missing = reversed(list_unsummarized_files(self._directory))
         backlog = [path for path in missing if path not in self._failed_files]
         size = sum(path.stat().st_size for path in backlog)
-        return backlog if size >= MIN_BACKLOG_BYTES or len(backlog) >= MIN_BACKLOG_FILES else []
+        is_large = size >= MIN_BACKLOG_BYTES or len(backlog) >= MIN_BACKLOG_FILES
+        return backlog if is_large and not is_disk_nearly_full(self._directory) else []
 
     def _record_license_event(self, told: StoredEvent) -> None:
         if told.event.kind is EventKind.LICENSE:

@@ -122,7 +122,7 @@ def write_summary(log: Path, content: bytes) -> None:
 
     Nothing is stored while the disk is nearly full.
     """
-    if shutil.disk_usage(log.parent).free < RESERVE_BYTES:
+    if is_disk_nearly_full(log.parent):
         return
     path, model = summary_path(log), log.stat()
     with atomic_write(path, suffix=f".{os.getpid()}.new") as file:
@@ -133,6 +133,11 @@ def write_summary(log: Path, content: bytes) -> None:
         file.write(content)
     if not log.exists():  # It was deleted meanwhile, and its names must not outlive it.
         path.unlink(missing_ok=True)
+
+
+def is_disk_nearly_full(directory: Path) -> bool:
+    """Return whether there is no room for summaries. Raises OSError on failure."""
+    return shutil.disk_usage(directory).free < RESERVE_BYTES
 
 
 def list_unsummarized_files(directory: Path) -> list[Path]:
