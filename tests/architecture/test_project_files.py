@@ -91,9 +91,22 @@ def test_the_client_loads_nothing_of_the_server():
     run = [sys.executable, "-c", code]
     modules = set(subprocess.run(run, capture_output=True, text=True, check=True).stdout.split())
     assert "licraft.client" in modules
-    unwanted = {"pysyncobj", "uvicorn", "starlette", "pydantic", "yaml", "cryptography"}
+    unwanted = {"pysyncobj", "uvicorn", "starlette", "pydantic", "yaml", "cryptography", "numpy"}
     assert modules & unwanted == set()
     assert not any(name.startswith(("licraft.server", "licraft.replication")) for name in modules)
+
+
+def test_only_reports_load_numpy():
+    """It takes time and memory to load, and starts a thread for every core."""
+    modules = (
+        "server.license_server",
+        "api.server",
+        "cli.run",
+        "cli.pool.save",
+        "cli.pool.restore",
+    )
+    code = f"import sys, {', '.join(f'licraft.{name}' for name in modules)}; print(*sys.modules)"
+    assert "numpy" not in subprocess.check_output([sys.executable, "-c", code], text=True).split()
 
 
 def test_what_is_compiled_has_no_class_that_msgspec_writes():
