@@ -31,6 +31,7 @@ from licraft.server.checkout.bookings import BookingManager
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.checkout.checkout_handler import CheckoutHandler
 from licraft.server.checkout.denial_helpers import suggest_remedy
+from licraft.server.checkout.direct_claims import DirectClaims
 from licraft.server.checkout.failover import FailoverHandler
 from licraft.server.checkout.heartbeat import HeartbeatCheckinHandler
 from licraft.server.checkout.heartbeat_forwarding import HeartbeatForwarder
@@ -201,7 +202,10 @@ class ClientComponents:
             seat_modes,
             terminator,
         )
-        retries = RetryResolver(context, grants, responses, rules, job_steps, acquirer, proofs)
+        direct_claims = DirectClaims(grants, admission, responses, rules, quotas)
+        retries = RetryResolver(
+            context, grants, responses, rules, job_steps, acquirer, proofs, direct_claims
+        )
         self.checkouts = checkouts = CheckoutHandler(
             replicated,
             admission,
@@ -215,6 +219,7 @@ class ClientComponents:
             heartbeat_checkin.checkin,
             retries,
             quotas.shares,
+            direct_claims,
         )
         self.multi_feature = MultiFeatureHandler(
             checkouts, grants, admission, responses, proofs, retries

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec import structs
 from support.scenario_helpers import count_committed, heartbeat_and_confirm, slow_threads
 
 from licraft.core.commands import EndRights, TakeRight
@@ -286,6 +287,27 @@ async def test_no_shares_until_all_servers_are_upgraded(pool, monkeypatch):
         assert pool.server(first).state.version == 3
         await take(pool, first)
         assert pool.server(first).state.rights.counts == {"cad/each ann": 1}
+
+
+@pytest.mark.parametrize("limit", [1, 3])
+async def test_retry_finds_an_attempt_whose_claim_is_being_committed(pool, limit):
+    async with pool:
+        first, second = await install(pool, EACH.format(limit))
+        request = CheckoutRequest("cad", id="job", client=ClientInfo("secret", "ann", "ws12"))
+        (_, seat), (status, repeated) = await asyncio.gather(
+            pool.checkout(first, request),
+            pool.checkout(second, structs.replace(request, retry=True)),
+        )
+        assert (status, repeated.token) == (200, seat.token)
+
+
+async def test_requests_that_lose_their_seats_during_the_commit_borrow_others(pool):
+    async with pool:
+        first, _ = await install(pool, EACH.format(1), seats=9)
+        answers = await asyncio.gather(*(take(pool, first, f"u{n}") for n in range(10)))
+        assert sum(isinstance(answer, Authorization) for answer in answers) == 9
+        await pool.advance(1.0)
+        assert sum(counters(pool).values()) == 9
 
 
 async def test_checkin_through_another_server_frees_the_share_at_once(pool):

@@ -6,10 +6,8 @@ from licraft.core.allocation_table import FeatureSeats
 from licraft.core.rules import pool_held_seats
 from licraft.core.state import PoolState
 from licraft.policies.policy import QuotaDemand
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.quota_shares import QuotaShares
-from licraft.server.license.code_selection import CodeFilter
 from simulation.mutation import Mutation
 from simulation.plan import FULL
 
@@ -33,14 +31,9 @@ _BRIEF: dict[str, Any] = {
 }
 
 
-_demand = QuotaClaimer.required_claim
-
-
-def assume_claim_is_committed(
-    self: QuotaClaimer, request: CheckoutRequest, wanted: CodeFilter, claim_id: str = ""
-) -> QuotaDemand | None:
+def assume_claim_is_committed(self: QuotaClaimer, id: str, count: int, demand: QuotaDemand) -> bool:
     """A pending checkout gets its seats without a committed quota claim."""
-    return None if claim_id else _demand(self, request, wanted)
+    return True
 
 
 def free_too_soon(state: PoolState, until_s: int) -> int:
@@ -68,7 +61,7 @@ SITE_MUTANTS = [
     ),
     Mutation(
         "grants a checkout without the right that it needs",
-        {(QuotaClaimer, "required_claim"): assume_claim_is_committed},
+        {(QuotaClaimer, "has_claim"): assume_claim_is_committed},
         2,
         _RULED,
     ),

@@ -117,10 +117,11 @@ class AdmissionController:
             demand = (
                 self._rules.quota_demand(feature, request.client) if state.rights.policy else None
             )
-            if demand is None:
+            if demand is None or (
+                claim_id and self._claimer.has_claim(claim_id, request.count, demand)
+            ):
                 return FAST_PATH_PLAN
-            if not claim_id:
-                return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
+            return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
         return self._build_grant_plan(request, client, seats, options, claim_id)
 
     def _check_required_options(self, request: CheckoutRequest) -> Problem | None:

@@ -20,6 +20,7 @@ from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import AcquiredCheckout, AcquireRequest
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.denial_helpers import build_feature_denial
+from licraft.server.checkout.direct_claims import DirectClaims
 from licraft.server.checkout.grant_plan import (
     DEFAULT_OPTIONS,
     FAST_PATH_PLAN,
@@ -69,6 +70,7 @@ class CheckoutHandler:
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
         retries: RetryResolver,
         shares: QuotaShares,
+        direct_claims: DirectClaims,
     ) -> None:
         self._replicated = replicated
         self._admission = admission
@@ -82,6 +84,7 @@ class CheckoutHandler:
         self._checkin = checkin
         self._retries = retries
         self._quota_shares = shares
+        self._direct_claims = direct_claims
         self._ids = IdGenerator()
 
     def checkout(
@@ -144,7 +147,7 @@ class CheckoutHandler:
             granted = grants.try_grant(queue, id, request.count, client, details)
             if granted is not None:
                 self._borrower.borrow_if_needed(queue)
-                if is_fast_path:
+                if is_fast_path or (not term and self._modes.can_use_fast_path(request.feature)):
                     return 201, self._responses.build_grant(granted, self._replicated.state.ttl_s)
                 if shares:
                     self._modes.sharing.start_sharing(granted, request.client)
@@ -251,6 +254,14 @@ class CheckoutHandler:
 
     async def _acquire_single_feature(self, acquire_request: AcquireRequest) -> CheckoutResult:
         """Acquire seats for a single-feature request that could not be granted immediately."""
+        if acquire_request.options is DEFAULT_OPTIONS and self._quota_shares.is_busy():
+            request = acquire_request.parts[0]
+            direct = await self._direct_claims.try_grant(request, acquire_request.client)
+            if isinstance(direct, Problem):
+                return self._deny(request, direct)
+            if direct is not None:
+                self._borrower.borrow_if_needed(self._grants.queue(request.feature))
+                return 201, self._acquirer.build_response(direct)
         status, response = await self.acquire(acquire_request)
         return status, response if isinstance(response, Problem) else response[0]
 

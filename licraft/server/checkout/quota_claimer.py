@@ -33,6 +33,7 @@ from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState, ServerStatus
+from licraft.errors import ProposalError
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import LINGERING
@@ -138,13 +139,17 @@ class QuotaClaimer:
         if selection.needs_claim:
             proofs = selection.provable.seats if selection.provable else None
             demand = replace(demand or QuotaDemand(), proofs=proofs, terms=selection.demand)
-        if demand is None or not claim_id:
-            return demand
-        if self.shares.covers(claim_id, request.count, demand):
+        if demand is not None and claim_id and self.has_claim(claim_id, request.count, demand):
             return None
-        claim = self._state.rights.held.get(claim_id, _NO_CLAIM)
-        has_one = self._context.name in claim.servers and claim_id not in self._releasing
-        return None if has_one and _claim_satisfies_demand(claim, demand) else demand
+        return demand
+
+    def has_claim(self, id: str, count: int, demand: QuotaDemand) -> bool:
+        """Return whether a committed claim or share is sufficient for the checkout `id`."""
+        if self.shares.covers(id, count, demand):
+            return True
+        claim = self._state.rights.held.get(id, _NO_CLAIM)
+        is_own = self._context.name in claim.servers and id not in self._releasing
+        return is_own and _claim_satisfies_demand(claim, demand)
 
     def pin_claims(self, ids: Iterable[str]) -> None:
         """Protect the quota claims of checkouts that are still being acquired.
@@ -172,7 +177,7 @@ class QuotaClaimer:
         """
         id, shares = request.id or "", self.shares
         if may_share and (share := shares.build_claim(id, request.feature, request.count, demand)):
-            effect = await self._commit(share)
+            effect = await self._commit(share, is_batched=shares.are_claims_sparse())
             if effect is CommandEffect.DONE:
                 return effect
             shares.discard(share.id)
@@ -201,15 +206,18 @@ class QuotaClaimer:
             command = replace(command, terms=limits, sequence=self._state.license.sequence)
         return await self._commit(command)
 
-    async def _commit(self, command: TakeRight) -> CommandEffect | Problem:
-        taking = self._submit(command)
-        await asyncio.wait([taking], timeout=COMMIT_TIMEOUT_S)
-        if not taking.done() or taking.exception() is not None:
+    async def _commit(
+        self, command: TakeRight, *, is_batched: bool = False
+    ) -> CommandEffect | Problem:
+        submit = self._context.proposer.submit_batched if is_batched else self._submit
+        try:
+            async with asyncio.timeout(COMMIT_TIMEOUT_S):
+                return (await submit(command)).effect
+        except (TimeoutError, ProposalError):
             return self._responses.failover_error(
                 DenialCode.NO_QUORUM,
                 f"{self._context.name} cannot commit to the Raft log right now",
             )
-        return taking.result().effect
 
     def unpin_claims(self, ids: list[str]) -> None:
         """Undo `pin_claims`, and release the quota claims of checkouts not in the ledger."""
@@ -619,7 +627,7 @@ class QuotaClaimer:
         some = list(islice(self._stale_claim_scan, _SCAN_BATCH_SIZE))
         if not some:
             self._stale_claim_scan = iter(list(self._state.rights.held))
-        self.release_stale_claims(some)
+        self.release_stale_claims([id for id in some if id not in self.shares.by_id])
 
     def _is_claim_stale(self, id: str) -> bool:
         """Return whether this server holds a quota claim for a checkout that it no longer has."""

@@ -42,6 +42,7 @@ _MAX_IN_USE_S = 1.0
 _RECALLED_FOR_S = 5.0
 """How long a server takes no shares of a limit after a recall."""
 _SWEEP_INTERVAL_S = 0.25
+_HIT_RATE_WEIGHT = 0.02
 _PREFIX = "share "
 """Starts the claim ID of a share. No checkout ID and no feature name contains a space."""
 
@@ -100,6 +101,8 @@ class QuotaShares:
         self._recalled_until_s: dict[str, float] = {}
         self._epoch = 0, 0
         self._serial = self._requests = 0
+        self._hit_rate = 0.0
+        """The moving average of the fraction of requests that found an idle share."""
         self._busy_until_s = float("-inf")
         self._rate_window = IntervalTimer(1.0)
         self._sweeps = IntervalTimer(_SWEEP_INTERVAL_S)
@@ -121,6 +124,7 @@ class QuotaShares:
     def use_idle(self, id: str, count: int, demand: QuotaDemand) -> bool:
         """Cover the checkout `id` with an idle share, and return False if there is none."""
         self._requests += 1
+        self._hit_rate *= 1 - _HIT_RATE_WEIGHT
         idle = self._idle.get((demand.limits, count))
         if not idle or not self._may_cover(id, demand, 0):
             return False
@@ -128,6 +132,7 @@ class QuotaShares:
         if share.id not in self._replicated.state.rights.held:
             share.is_closed = True  # The request for it was canceled before it was committed.
             return False
+        self._hit_rate += _HIT_RATE_WEIGHT
         share.checkout, share.used_s = id, self._now()
         self.by_checkout[id] = share
         return True
@@ -141,7 +146,7 @@ class QuotaShares:
         """
         state, now = self._replicated.state, self._now()
         if not (
-            self._is_busy(now)
+            self.is_busy()
             and state.version >= _SINCE
             and len(self.by_id) < MAX_SHARES
             and self._may_cover(id, demand, count)
@@ -156,31 +161,37 @@ class QuotaShares:
         limits = demand.limits + tuple((share_counter(k), most - 1) for k, most in demand.limits)
         return TakeRight(name, share_id, feature, count, state.rights.policy, keys, limits, ())
 
-    def _is_busy(self, now: float) -> bool:
+    def is_busy(self) -> bool:
+        """Return whether this server has recently had many limited checkouts."""
+        now = self._now()
         if self._requests >= BUSY_PER_S:
             self._busy_until_s = now + _BUSY_FOR_S
         return now < self._busy_until_s
 
+    def are_claims_sparse(self) -> bool:
+        """Return whether most requests find a share, so that the few claims need batching."""
+        return self._hit_rate > 0.5
+
     def _may_cover(self, id: str, demand: QuotaDemand, more: int) -> bool:
         """Return whether a share may cover a checkout, if the pool counts `more` seats for it."""
         rights = self._replicated.state.rights
-        if (
-            not demand.has_only_limits
-            or self._epoch != self._current_epoch()
-            or id in self.by_checkout
-            or id in rights.held
-        ):
-            return False
-        counts = rights.counts
         for key, most in demand.limits:
-            if (
-                counts.get(key, 0) + more > most
-                or counts.get(_PREFIX + key, 0) + more >= most
-                or key in self._recalled_until_s
-                or self._quota_waiters.has_waiters(limit_quota_name(key, most))
-            ):
+            if rights.counts.get(_PREFIX + key, 0) + more >= most or key in self._recalled_until_s:
                 return False
-        return True
+        return (
+            self._epoch == self._current_epoch()
+            and id not in self.by_checkout
+            and id not in rights.held
+            and self.has_uncontested_room(more, demand)
+        )
+
+    def has_uncontested_room(self, count: int, demand: QuotaDemand) -> bool:
+        """Return whether only limits apply, `count` more seats fit them, and no request waits."""
+        counts, has_waiters = self._replicated.state.rights.counts, self._quota_waiters.has_waiters
+        for key, most in demand.limits:
+            if counts.get(key, 0) + count > most or has_waiters(limit_quota_name(key, most)):
+                return False
+        return demand.has_only_limits
 
     def covers(self, id: str, count: int, demand: QuotaDemand) -> bool:
         """Return whether a committed share meets all quota requirements of the checkout `id`."""
@@ -216,7 +227,7 @@ class QuotaShares:
     def close_due_shares(self) -> list[Share]:
         """Close the shares that should be returned, and list all closed ones."""
         now = self._now()
-        keeps = self._is_busy(now) and self._grants.may_grant()
+        keeps = self.is_busy() and self._grants.may_grant()
         if self._rate_window.start_if_due(now):
             self._requests = 0
         if not self._sweeps.start_if_due(now) and keeps:

@@ -27,6 +27,7 @@ from licraft.schema.checkouts import (
 )
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import AcquiredCheckout
+from licraft.server.checkout.direct_claims import DirectClaims
 from licraft.server.checkout.grant_plan import GrantKind
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.license_proofs import ProofIssuer
@@ -79,7 +80,9 @@ class RetryResolver:
         steps: JobStepManager,
         acquirer: SeatAcquirer,
         proofs: ProofIssuer,
+        direct_claims: DirectClaims,
     ) -> None:
+        self._direct_claims = direct_claims
         self._context = context
         self._grants = grants
         self._responses = responses
@@ -142,6 +145,7 @@ class RetryResolver:
     async def _find_locally(self, retry: _Retry) -> _EarlierAttempt | None:
         """Withdraw the request if it is waiting on this server, and return its grant, if any."""
         client = client_fields(retry.parts[0].client)
+        await self._direct_claims.wait_for(retry.parts[0].id or "")
         waited_s = await self._acquirer.withdraw(retry.parts, client)
         acquired = [
             AcquiredCheckout(part, checkout, GrantKind.ALREADY_GRANTED)
