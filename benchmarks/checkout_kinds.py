@@ -13,13 +13,14 @@ from __future__ import annotations
 
 import argparse
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from benchmarks.load_generator import LoadResult, Workload, median_load, run_load
+from benchmarks.load_generator import LoadResult, Workload, median_load, run_load, warm_up
 from benchmarks.reporting import make_argument_parser, report_results
 from benchmarks.systems import (
     LIMITED_FEATURE,
@@ -31,6 +32,7 @@ from benchmarks.systems import (
 
 _CLIENTS = 64
 _USERS = 2000
+_COOL_DOWN_S = 4.0
 _unlimited = partial(Workload, users=_USERS)
 _limited = partial(Workload, LIMITED_FEATURE, _USERS)
 _HEADS = [
@@ -52,6 +54,7 @@ class CheckoutKind:
     label: str
     workload: Workload
     has_policy: bool = True
+    is_cold: bool = False
 
 
 KINDS = {
@@ -59,6 +62,7 @@ KINDS = {
     "plain-spread": CheckoutKind("plain, all servers", _unlimited(servers="all"), has_policy=False),
     "no-rule": CheckoutKind("policy, no rule for the feature", _unlimited()),
     "proof": CheckoutKind("proof", _unlimited(proofs=True), has_policy=False),
+    "limit-cold": CheckoutKind("limit, leader, no warm-up", _limited(), is_cold=True),
     "limit-leader": CheckoutKind("limit, leader", _limited()),
     "limit-follower": CheckoutKind("limit, follower", _limited(servers="follower")),
     "limit-sticky": CheckoutKind("limit, all servers, sticky users", _limited("sticky", "all")),
@@ -98,16 +102,20 @@ def measure(
             for name in kinds:
                 for build in builds:
                     served = pools[build, KINDS[name].has_policy]
-                    loads[build][name].append(_run_warm(served, KINDS[name].workload, seconds))
+                    loads[build][name].append(_run_kind(served, KINDS[name], seconds))
     return {
         build: {name: median_load(each) for name, each in found.items()}
         for build, found in loads.items()
     }
 
 
-def _run_warm(served: Endpoint, workload: Workload, seconds: float) -> LoadResult:
-    """Measure a workload after a warm-up, whose denials and errors also count."""
-    warm = run_load("licraft", served, _CLIENTS, seconds / 2, workload=workload)
+def _run_kind(served: Endpoint, kind: CheckoutKind, seconds: float) -> LoadResult:
+    """Measure a workload, usually after a warm-up whose denials and errors also count."""
+    workload = kind.workload
+    if kind.is_cold:
+        time.sleep(_COOL_DOWN_S)  # Until the servers have returned their shares of the limits.
+        return run_load("licraft", served, _CLIENTS, seconds, workload=workload)
+    warm = warm_up("licraft", served, _CLIENTS, workload)
     return run_load("licraft", served, _CLIENTS, seconds, workload=workload).add_failures(warm)
 
 

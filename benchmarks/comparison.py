@@ -25,7 +25,7 @@ import licraft
 from benchmarks import other_systems
 from benchmarks.comparison_report import Document, format_summary, render_report
 from benchmarks.comparison_setups import COMPARISONS, SystemSetup
-from benchmarks.load_generator import run_load
+from benchmarks.load_generator import run_load, warm_up
 from benchmarks.reporting import describe_machine, format_machine_line
 
 _DEFAULT_SYSTEMS = ["licraft", "redis", "etcd"]
@@ -55,8 +55,9 @@ def _measure_setup(
 ) -> list[dict[str, object]]:
     """Start a system, warm it up, and return the result for each number of connections."""
     with setup.start() as served:
-        run = partial(run_load, setup.client or setup.system, served, workload=setup.workload)
-        warm = run(max(connections), seconds)
+        client = setup.client or setup.system
+        run = partial(run_load, client, served, workload=setup.workload)
+        warm = warm_up(client, served, max(connections), setup.workload)
         loads = [run(count, seconds) for count in connections]
     loads[0] = loads[0].add_failures(warm)
     return [

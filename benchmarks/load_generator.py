@@ -18,7 +18,7 @@ from functools import cache
 from pathlib import Path
 from typing import Literal
 
-from benchmarks.systems import FEATURE, Endpoint, pin_to_core
+from benchmarks.systems import FEATURE, LIMITED_FEATURE, Endpoint, pin_to_core
 
 _CORE = 1
 
@@ -136,6 +136,15 @@ def run_load(
         used_s / max(1, said["done"]) * 1e6,
         said["client_cpu_s"] / said["seconds"],
     )
+
+
+def warm_up(system: str, served: Endpoint, connections: int, workload: Workload) -> LoadResult:
+    """Run a workload for a second, or for longer if licraft needs that to have seen every user."""
+    load = run_load(system, served, connections, 1.0, workload=workload)
+    has_shares = system == "licraft" and workload.feature == LIMITED_FEATURE
+    if has_shares and workload.pattern != "new":
+        load = run_load(system, served, connections, 3.0, workload=workload).add_failures(load)
+    return load
 
 
 def median_load(loads: Sequence[LoadResult]) -> LoadResult:

@@ -45,6 +45,7 @@ _PYTHON_CLIENTS = 36
 _MAX_CLIENTS = 200_000
 _WITHIN_S = 240.0
 _POLL_S = 0.5
+_NICENESS = 2
 _RECLAIM_MARGIN_S = 10.0
 """How long after one `ttl` the failed server's seats have been reclaimed, and offered to others."""
 
@@ -86,6 +87,7 @@ def measure(options: argparse.Namespace) -> FailoverResult:
         victim = second if options.follower else first
         others = [s for s in status["servers"] if parse_machine_name(s["name"]) != victim]
         pids = {name: _server_pids(node.pid) for name, node in pool.nodes.items()}
+        _lower_priority(pid for each in pids.values() for pid in each)
         survivors = [name for name in pool.nodes if name != victim]
         with (
             run_python_holders(pool, pool.urls[victim], feature, _PYTHON_CLIENTS) as python,
@@ -157,6 +159,12 @@ def measure(options: argparse.Namespace) -> FailoverResult:
         f"{after.bad_proofs:,} proofs were missing or invalid": after.bad_proofs > 0,
     }
     return FailoverResult(figures, [text for text, is_broken in checks.items() if is_broken])
+
+
+def _lower_priority(pids: Iterable[int]) -> None:
+    """Let the clients run first. Real ones have their own machines, and their timers do not lag."""
+    for pid in pids:
+        os.setpriority(os.PRIO_PROCESS, pid, os.getpriority(os.PRIO_PROCESS, pid) + _NICENESS)
 
 
 def _join(parts: Iterable[str]) -> str:

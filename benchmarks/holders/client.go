@@ -72,7 +72,9 @@ func (c *client) run() {
 		idleAt := now()
 		c.waitFor(min(c.dueAt-now(), c.remainingS()), func() bool { return false })
 		record(func(r *Report) { r.WorstLagS = max(r.WorstLagS, now()-max(c.dueAt, idleAt)) })
-		c.renew()
+		if !c.skipHopelessAttempt() {
+			c.renew()
+		}
 	}
 }
 

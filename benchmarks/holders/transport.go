@@ -84,7 +84,7 @@ func (t *transport) connect(ctx context.Context, r request) *connection {
 	defer cancel()
 	handshaking, cancel := context.WithTimeout(ctx, duration(r.connectS*(1+tlsTimeoutFactor)))
 	defer cancel()
-	socket, err := t.dialer.DialContext(dialing, "tcp", strings.TrimPrefix(r.url, "https://"))
+	socket, err := dial(dialing, &t.dialer, r.url)
 	if err != nil {
 		return nil
 	}
@@ -112,6 +112,14 @@ func (t *transport) acquire(url string) *connection {
 		return nil
 	}
 	return c
+}
+
+func (t *transport) isConnectedTo(url string) bool {
+	c := t.acquire(url)
+	if c != nil {
+		t.release(c)
+	}
+	return c != nil
 }
 
 func (t *transport) release(c *connection) {

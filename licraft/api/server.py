@@ -17,6 +17,7 @@ from functools import partial
 from pathlib import Path
 from typing import cast
 
+from licraft.api.accept_queue import AcceptQueues
 from licraft.api.access import AccessControl, SharedTokens
 from licraft.api.credentials import CredentialsInUse
 from licraft.api.endpoint import Endpoint
@@ -48,11 +49,6 @@ from licraft.util.value_parsing import parse_pool_url
 
 log = logging.getLogger(__name__)
 
-_BACKLOG = 2048
-"""No more TLS handshakes may queue up than a server can complete in the 4 s that clients wait.
-
-Otherwise it reaches each client of an earlier release just as that client gives up.
-"""
 _LISTENERS_PER_SOCKET = 4
 """uvloop accepts one connection per listener in each event-loop iteration, and iterations are long
 when many connections are busy. Several listeners per socket speed up accepting.
@@ -94,6 +90,7 @@ class ApiServer:
         connections = fit_connections_to_file_limit(limits.connections)
         self._is_capped_by_files = connections < limits.connections
         self._limits = replace(limits, connections=connections)
+        self._accept_queues = AcceptQueues()
         self._handshakes = Handshakes(limits.handshake_s)
         self._next_eviction_warning_s = 0.0
         self._access = AccessControl(tokens)
@@ -147,7 +144,7 @@ class ApiServer:
         self.ticket_key.use_context(self._context)
         self._shared.update_date_header(formatdate(usegmt=True).encode("ascii"))
         self._listening = await open_listening_sockets(
-            "api.listen", self._host, self._wanted_port, _BACKLOG
+            "api.listen", self._host, self._wanted_port, self._accept_queues.backlog
         )
         await self._restart_listeners()
         self._sweeper = log_task_failure(asyncio.create_task(self._run_date_and_timeout_loop()))
@@ -155,7 +152,7 @@ class ApiServer:
     async def listen_on_shared_port(self, host: str, port: int) -> None:
         """Also listen on a port shared with other processes. Raise `SettingsError` on failure."""
         self._shared_port = await open_listening_sockets(
-            "api.listen", host, port, _BACKLOG, shared=True
+            "api.listen", host, port, self._accept_queues.backlog, shared=True
         )
         await self._restart_listeners()
 
@@ -211,7 +208,7 @@ class ApiServer:
         for listening in _LISTENERS_PER_SOCKET * [*self._listening, *self._shared_port]:
             self._servers.append(
                 await loop.create_server(
-                    self._create_protocol, sock=listening.dup(), backlog=_BACKLOG
+                    self._create_protocol, sock=listening.dup(), backlog=self._accept_queues.backlog
                 )
             )
 
@@ -264,6 +261,7 @@ class ApiServer:
             self._shared.update_date_header(formatdate(usegmt=True).encode("ascii"))
             now = loop.time()
             self._handshakes.abort_overdue(now)
+            self._accept_queues.check([*self._listening, *self._shared_port])
             if now >= next_sweep:
                 next_sweep = now + self._limits.sweep_s
                 self._warn_of_evictions(now)
