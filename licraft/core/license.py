@@ -18,6 +18,7 @@ from operator import attrgetter
 from typing import Any
 
 from licraft.core import product_version
+from licraft.core.prices import Price
 from licraft.core.product_version import SeatsByVersion
 from licraft.core.seat_distribution import split_seats_evenly
 from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
@@ -76,6 +77,8 @@ class LicenseCode:
     """Whether administrators are forbidden to write off offline seats that have a proof."""
     grace_days: int | None = field(default=None, metadata=added_in_version(4))
     """For how many days after `expires` a client keeps a seat. None stands for the default."""
+    price: Price | None = field(default=None, metadata=added_in_version(4))
+    """Set for a price code, whose `count` is 0 because it grants no seats."""
 
     @property
     def replaces(self) -> tuple[str, ...] | None:
@@ -86,7 +89,7 @@ class LicenseCode:
         for name, value in self.options:
             if name == REPLACES:
                 return tuple(value.split())
-        return None
+        return None if self.price is None else ()
 
     @property
     def overdraft(self) -> int:
@@ -299,10 +302,10 @@ def licensed_seat_counts(
     state_version: int = LATEST_STATE_VERSION,
 ) -> dict[str, int]:
     """Return how many seats a license file grants for each feature, excluding overdrafts."""
-    found = dict.fromkeys([code.feature for code in license.codes], 0)
+    found = dict.fromkeys([code.feature for code in license.codes if code.price is None], 0)
     statuses = license_code_statuses(license, pool, today, pool_key, state_version)
     for code, status in zip(license.codes, statuses, strict=True):
-        if status is CodeStatus.VALID:
+        if status is CodeStatus.VALID and code.price is None:
             found[code.feature] += code.count
     return found
 
@@ -317,8 +320,9 @@ def compute_entitlements(
 ) -> dict[str, Entitlement]:
     """Return the seats and terms that a license file grants for each of its features.
 
-    Features without a valid license code are included. If a code does not assign its seats to
-    servers, they are split among `servers`. See `license_code_statuses` for `state_version`.
+    Features without a valid license code are included, but not those with only price codes. If
+    a code does not assign its seats to servers, they are split among `servers`. See
+    `license_code_statuses` for `state_version`.
     """
     by_feature: dict[str, list[tuple[LicenseCode, CodeStatus]]] = {}
     for code, status in zip(
@@ -326,7 +330,8 @@ def compute_entitlements(
         license_code_statuses(license, pool, today, pool_key, state_version),
         strict=True,
     ):
-        by_feature.setdefault(code.feature, []).append((code, status))
+        if code.price is None:
+            by_feature.setdefault(code.feature, []).append((code, status))
     return {
         feature: _feature_entitlement(feature, rows, servers, state_version)
         for feature, rows in sorted(by_feature.items())

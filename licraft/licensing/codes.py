@@ -24,10 +24,12 @@ import msgspec
 from msgspec import Meta, Struct
 
 from licraft.core.license import OVERDRAFT, REPLACES, LicenseCode
+from licraft.core.prices import Price
 from licraft.errors import LicenseError
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.lint import check_option_value
 from licraft.licensing.pasted_text import PREFIX, SIGNATURE_CHARS, long_dash, readings
+from licraft.licensing.prices import build_price
 from licraft.licensing.quoting import character, one_line, shown
 from licraft.schema.fields import MAX_COUNT, RequestId
 from licraft.schema.licenses import CodeView
@@ -85,7 +87,7 @@ class _CodePayload(Struct, forbid_unknown_fields=True, omit_defaults=True):
     id: RequestId
     feature: Text
     version: Text | None
-    count: Count
+    count: Count | None
     starts: date | None
     expires: date | None
     pool: PoolName | None
@@ -95,6 +97,25 @@ class _CodePayload(Struct, forbid_unknown_fields=True, omit_defaults=True):
     max_ttl: MaxTtl | None = None
     no_write_off: bool = False
     grace_days: GraceDays | None = None
+    paid_with: Text | None = None
+    price: str | None = None
+    level: str = ""
+    add_up: bool = False
+    order: Count = 1
+
+    def parse_price(self) -> Price | None:
+        """Return the price of a price code, or None for any other. Raises LicenseError."""
+        if self.paid_with is not None and self.price is not None:
+            if self.paid_with == self.feature:
+                raise LicenseError(f"{shown(self.feature)} cannot be paid with itself")
+            return build_price(
+                self.paid_with, self.price, self.count, self.level, self.add_up, self.order
+            )
+        if self.paid_with or self.price is not None or self.level or self.add_up or self.order != 1:
+            raise LicenseError("a price code needs both `paid_with` and `price`")
+        if self.count is None:
+            raise LicenseError("the license code needs a `count`, unless it is a price code")
+        return None
 
 
 class _LicenseCodeOrder(Struct, forbid_unknown_fields=True):
@@ -128,7 +149,7 @@ def make_code(
     key: VendorPrivateKey,
     *,
     feature: str,
-    count: int,
+    count: int | None = None,
     vendor: str | None = None,
     id: str | None = None,
     version: str | None = None,
@@ -141,6 +162,11 @@ def make_code(
     max_ttl: int | None = None,
     no_write_off: bool = False,
     grace_days: int | None = None,
+    paid_with: str | None = None,
+    price: int | str | None = None,
+    level: str = "",
+    add_up: bool = False,
+    order: int = 1,
 ) -> str:
     """Create a signed license code for `count` seats of `feature`.
 
@@ -179,6 +205,11 @@ def make_code(
         **({} if max_ttl is None else {"max_ttl": max_ttl}),
         **({"no_write_off": no_write_off} if no_write_off else {}),
         **({} if grace_days is None else {"grace_days": grace_days}),
+        **({} if paid_with is None else {"paid_with": paid_with}),
+        **({} if price is None else {"price": str(price)}),
+        **({"level": level} if level else {}),
+        **({"add_up": add_up} if add_up else {}),
+        **({} if order == 1 else {"order": order}),
     }
     try:
         body = msgspec.json.encode(payload, order="sorted")
@@ -468,13 +499,13 @@ def _parse_and_verify(code: str, keys: tuple[VendorPublicKey, ...]) -> tuple[Lic
     # The code names its vendor's key: try that first.
     likely_first = sorted(keys, key=lambda key: key.fingerprint != payload.vendor)
     signers = (key.fingerprint for key in likely_first if key.verifies(signature, message))
-    signer = next(signers, "")
+    signer, price = next(signers, ""), payload.parse_price()
     read = LicenseCode(
         code=code,
         id=payload.id,
         vendor=payload.vendor,
         feature=payload.feature,
-        count=payload.count,
+        count=0 if price else payload.count or 0,
         version=payload.version,
         starts=payload.starts,
         expires=payload.expires,
@@ -485,6 +516,7 @@ def _parse_and_verify(code: str, keys: tuple[VendorPublicKey, ...]) -> tuple[Lic
         max_ttl=payload.max_ttl,
         no_write_off=payload.no_write_off,
         grace_days=payload.grace_days,
+        price=price,
     )
     return read, signer
 
@@ -543,6 +575,7 @@ def _parse_payload(body: bytes) -> _CodePayload:
     if msgspec.json.encode(payload, order="sorted") != body:
         _reject_duplicate_keys(body)
     _validate_text_fields(payload)
+    payload.parse_price()
     if payload.starts and payload.expires and payload.starts > payload.expires:
         raise LicenseError(
             f"the license code starts on {payload.starts}, after it expires on {payload.expires}"

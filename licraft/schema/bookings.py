@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct, field
+from msgspec import UNSET, Meta, Struct, UnsetType, field
 
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.fields import MAX_COUNT, MAX_FEATURES, MAX_WAIT_S, Name, RequestId, Waited
 
 USUAL_S = 86_400.0
@@ -63,6 +63,7 @@ class BookedFeature(Struct):
     name: str
     count: int
     used: int
+    paid: FeatureCount | UnsetType = UNSET  # the units that are held for a product
 
 
 class BookingView(Struct):

@@ -7,6 +7,7 @@ from typing import Annotated, TypedDict
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from licraft.schema.fields import (
+    MAX_ALTERNATIVES,
     MAX_COUNT,
     MAX_FEATURES,
     MAX_TOKENS,
@@ -51,6 +52,13 @@ class WaitingFor(TypedDict, total=False):
     version: int
 
 
+class FeatureCount(Struct, frozen=True, gc=False):
+    """A number of seats of a feature: the units that were paid, or the product that they buy."""
+
+    feature: str
+    count: int
+
+
 class ClientInfo(Struct, forbid_unknown_fields=True, frozen=True, gc=False):
     """The identity of the application that sends a request, as shown to administrators."""
 
@@ -73,6 +81,7 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     the old checkout ends when the new one is granted. `booking` names a job whose booked seats
     should be used. With `options`, the seats come from a license code that has those options.
     `retry` says that an earlier request with this `id` may have reached another server.
+    `alternatives` names further features, in order of preference, in case `feature` has no seats.
     """
 
     feature: Name
@@ -89,6 +98,7 @@ class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
     # Servers before state version 4 reject these fields.
     options: RequiredOptions | UnsetType = UNSET
     retry: bool | UnsetType = UNSET
+    alternatives: Annotated[list[Name], Meta(max_length=MAX_ALTERNATIVES)] | UnsetType = UNSET
 
 
 class CheckoutsRequest(Struct, forbid_unknown_fields=True, gc=False):
@@ -161,6 +171,8 @@ class Authorization(Struct):
     # The idle timeout in seconds, after which the seats are reclaimed; omitted if there is none.
     idle_after: float | UnsetType = UNSET
     ends_in: float | UnsetType = UNSET  # seconds until the time limit of the policy, if any
+    # The units that a product has cost; for a leveled one, those that it added to its group.
+    paid: FeatureCount | UnsetType = UNSET
 
 
 class CheckoutsAnswer(Struct):
@@ -222,6 +234,7 @@ class AuthorizationView(Struct):
     server: str
     granted_at: str
     last_heartbeat: str
+    product: FeatureCount | UnsetType = UNSET  # what the seats pay for, if they are units
 
 
 class AuthorizationList(Struct):

@@ -7,7 +7,7 @@ from enum import Enum
 from msgspec import Struct
 
 from licraft.schema.audit import AuditChange
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 
 LINGERING = "lingering."
 """The ID prefix of lingering checkouts, which keep a seat after one application exits for the
@@ -29,6 +29,8 @@ class EventKind(str, Enum):
     EXPIRED = "expired"
     """No heartbeat arrived in time, so the seats were freed."""
     REVOKED = "revoked"
+    REPRICED = "repriced"
+    """A leveled checkout now accounts for `count` units, because another in its group has ended."""
     WAITING = "waiting"
     REFUSED = "refused"
     """One server rejected a request. This becomes a denial only if no server grants it soon
@@ -105,6 +107,7 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     asker: str = ""
     summary: str = ""  # single denial: its reason, without the feature's name
     change: AuditChange | None = None  # the audit record, without `before` and `after`
+    product: FeatureCount | None = None  # what the seats pay for, if they are units
 
 
 class EventList(Struct):

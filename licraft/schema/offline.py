@@ -6,7 +6,7 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.fields import Name, RequestId, RequiredOptions, ShortText
 
 MAX_TIME_S = 366 * 86_400.0
@@ -66,6 +66,7 @@ class OfflineSeat(Struct):
     count: int
     until: str
     ticket: str
+    paid: FeatureCount | UnsetType = UNSET
 
 
 class OfflineView(Struct, omit_defaults=True):
@@ -82,6 +83,7 @@ class OfflineView(Struct, omit_defaults=True):
     until: str
     written_off: int = 0
     since: str = ""
+    product: FeatureCount | None = None  # what the seats pay for, if they are units
 
 
 class OfflineList(Struct, omit_defaults=True):

@@ -6,7 +6,7 @@ from enum import Enum
 
 from msgspec import Struct
 
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 
 
 class WaitReason(str, Enum):
@@ -70,6 +70,7 @@ class QueuedView(Struct, omit_defaults=True):
     priority: int = 100
     reason: str = ""
     ahead: int | None = None
+    product: FeatureCount | None = None  # what the seats would pay for, if they are units
 
 
 class QueueList(Struct):
