@@ -30,6 +30,7 @@ from licraft.schema.features import (
     FeatureView,
     OpenBorrow,
     OptionSeatsView,
+    ProductView,
     SeatCount,
     VersionView,
 )
@@ -140,6 +141,7 @@ __all__ = [
     "PoolInstanceView",
     "PoolView",
     "Problem",
+    "ProductView",
     "Proof",
     "Readiness",
     "RefusedView",

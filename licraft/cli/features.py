@@ -159,7 +159,7 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
     numbers = {
         "reserved": seats.reserved,
         "booked": seats.booked,
-        "offline": seats.commuters - seats.booked,
+        "offline": seats.offline,
         "retired": seats.retired,
     }
     others = "".join(f", {count} {name}" for name, count in numbers.items() if count)

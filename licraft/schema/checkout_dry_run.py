@@ -2,9 +2,27 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
-from licraft.schema.checkouts import AuthorizationView
+from licraft.schema.checkouts import AuthorizationView, FeatureCount
+
+
+class Quote(Struct):
+    """One way to get the seats of a product: with `count` units of `feature`, or from its own.
+
+    `price` is the full price. For a leveled product, `count` is only what the checkout would add
+    to its group's charge. Both are null if the price table has no step for that many seats.
+    `unused` is how many units one checkout could get now.
+    """
+
+    feature: str
+    count: int | None
+    price: int | None
+    granted: bool
+    unused: int
+    leveled: bool = False
+    reason: str = ""
+    detail: str = ""
 
 
 class Check(Struct):
@@ -20,6 +38,11 @@ class Check(Struct):
 
     `place` is the queue position that a new request would get, `ahead` is the number of earlier
     requests that compete for seats, and `usual` is the typical recent wait in seconds.
+
+    For a product with price codes, `alternatives` quotes each way to get the seats, in the order
+    in which they are tried. The other fields describe the first that would be granted, or else
+    the one that the denial is about. If that one costs units, `paid` says how many, and `in_use`,
+    `in_service` and `holders` refer to the units. `unused` always counts seats of the product.
     """
 
     feature: str
@@ -42,3 +65,5 @@ class Check(Struct):
     cause: str = ""
     reuses: str = ""
     ahead: int | None = None
+    paid: FeatureCount | UnsetType = UNSET
+    alternatives: list[Quote] | UnsetType = UNSET

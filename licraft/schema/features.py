@@ -100,11 +100,40 @@ class OptionSeatsView(Struct):
     in_use: int
 
 
+class ProductView(Struct):
+    """The price of the product `name` in units of the feature `paid_with`, and its pool-wide use.
+
+    `price` is the units per seat, such as "25", or a table of steps, such as "1:5,4:8,9:12". If
+    the product has several price codes for this feature, their caps are added up, and the other
+    terms are those of the code that is tried first. `status` is "valid" if any of them is valid.
+
+    `in_use` counts seats of the product, and `units` is what they have cost. Both include offline
+    and booked seats.
+    """
+
+    name: str
+    paid_with: str
+    price: str
+    cap: int | None = None
+    level: list[str] = []
+    add_up: bool = False
+    order: int = 1
+    version: str | None = None
+    expires: str | None = None
+    status: str = "valid"
+    in_use: int = 0
+    units: int = 0
+
+
 class FeatureView(Struct):
     """`GET /v1/features/F`: the seat counts and status of one feature.
 
     `deployed` is the number of seats in service. Each is in the free pool (`free`), allocated to a
-    server, or offline or booked (`commuters`), so `free + sum(allocated) + commuters == deployed`.
+    server, or held by the pool (`commuters`: offline, booked or leveled), so
+    `free + sum(allocated) + commuters == deployed`.
+
+    If the seats are units that pay for products, `products` breaks their use down. If the feature
+    is itself a product, `prices` lists what it can be paid with, in the order of preference.
 
     An administrator can set a target number of seats for each server. `to_give` is the total by
     which servers exceed their targets; those seats move when they are checked in. `missing` is the
@@ -143,6 +172,15 @@ class FeatureView(Struct):
     waiting_for: WaitingFor = {}  # the requests that this server knows of
     wanted: int = 0  # seats requested by the waiting requests that are not held back
     by_options: list[OptionSeatsView] = []  # empty unless the codes have different options
+    # The rest is omitted unless the feature has a part in a price code.
+    leveled: int | UnsetType = UNSET  # the part of both `in_use` and `commuters` that groups hold
+    products: list[ProductView] | UnsetType = UNSET
+    prices: list[ProductView] | UnsetType = UNSET
+
+    @property
+    def offline(self) -> int:
+        """The seats that are checked out for offline use."""
+        return self.commuters - self.booked - (self.leveled or 0)
 
 
 class FeatureList(Struct):

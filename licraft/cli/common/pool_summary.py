@@ -61,7 +61,7 @@ def count_blocked_requests(feature: FeatureView) -> int:
 
 def count_used_seats(feature: FeatureView) -> int:
     """Return the number of seats that clients hold, online and offline."""
-    return feature.in_use + feature.commuters - feature.booked
+    return feature.in_use + feature.offline
 
 
 def count_reserved_seats(feature: FeatureView) -> int:
