@@ -1,6 +1,7 @@
 """Test helpers: a fake client that needs no pool, and in-process pools that run in virtual time.
 
 To test an application that uses seats, use `FakeClient` or the pytest fixture `licraft_pool`.
+`PriceCode` declares a product that is paid with units of another feature.
 
 To test a pool, start with `InProcessPool` inside `run_virtual`. Its `log` controls whether each
 command is committed, delayed or lost: see `Fate` and its predefined values. `ManualClock` is a
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from licraft.testing.clock import ManualClock
 from licraft.testing.fake_client import FakeClient
+from licraft.testing.price_codes import PriceCode
 
 if TYPE_CHECKING:
     from licraft.testing.loop import VirtualLoop, run_virtual
@@ -41,6 +43,7 @@ __all__ = [
     "Fate",
     "InProcessPool",
     "ManualClock",
+    "PriceCode",
     "ScriptedEngine",
     "SharedLog",
     "VirtualLoop",

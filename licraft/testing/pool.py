@@ -12,7 +12,7 @@ import random
 import shutil
 import tempfile
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from datetime import date
 from pathlib import Path
 from types import TracebackType
@@ -42,6 +42,7 @@ from licraft.system.notifications import NotificationChannel
 from licraft.testing.clock import ManualClock
 from licraft.testing.in_process_server import InProcessServer
 from licraft.testing.loop import VirtualLoop
+from licraft.testing.price_codes import PriceCode
 from licraft.testing.raft.simulated_log import SimulatedRaftEngine, SimulatedRaftLog
 from licraft.testing.shared_log import ScriptedEngine, SharedLog
 
@@ -271,10 +272,12 @@ class InProcessPool:
         version: str | None = None,
         key: VendorPrivateKey | None = None,
         options: Mapping[str, str] | None = None,
+        prices: Sequence[PriceCode] = (),
     ) -> str:
-        """Return a signed license file for the seat counts in `features`.
+        """Return a signed license file for the seat counts in `features`, and for `prices`.
 
-        `distribution` maps a feature to its seats per server, such as "alpha:4^beta:2".
+        `distribution` maps a feature to its seats per server, such as "alpha:4^beta:2". `expires`,
+        `version` and `options` apply to `features` only: a `PriceCode` has its own.
         """
         codes = []
         for feature, count in features.items():
@@ -290,6 +293,9 @@ class InProcessPool:
             if distribution and feature in distribution:
                 code = replace(code, distribution=parse_distribution(distribution[feature]))
             codes.append(code)
+        for price in prices:
+            text = make_code(key or self.key, **asdict(price))
+            codes.append(read_code(text, [(key or self.key).public]))
         if sequence is None:
             self.sequence += 1
             sequence = self.sequence
@@ -304,6 +310,7 @@ class InProcessPool:
         expires: date | None = None,
         version: str | None = None,
         options: Mapping[str, str] | None = None,
+        prices: Sequence[PriceCode] = (),
     ) -> int:
         """Install a license file and wait until all running servers have it.
 
@@ -316,6 +323,7 @@ class InProcessPool:
             expires=expires,
             version=version,
             options=options,
+            prices=prices,
         )
         answer = await self.server(at or self.leader).admin.changes.install_license(text)
         if isinstance(answer, Problem):

@@ -17,8 +17,8 @@ import ssl
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, Literal, TypeVar
@@ -37,6 +37,7 @@ from licraft.provisioning.pool_files import (
     plan_local_servers,
     write_new_pool_files,
 )
+from licraft.testing import PriceCode
 from support.forked import Forker
 
 T = TypeVar("T")
@@ -435,19 +436,23 @@ class ServerPool:
         sequence: int = 1,
         pool: str | None = POOL,
         key: VendorPrivateKey | None = None,
+        prices: Sequence[PriceCode] = (),
     ) -> str:
         """Return a license file with these seat counts, signed by `key` or else by this pool's
         vendor.
         """
         signer = key or self.vendor
         codes = [make_code(signer, feature=f, count=n, pool=pool) for f, n in counts.items()]
+        codes += [make_code(signer, pool=pool, **asdict(price)) for price in prices]
         read = [read_code(code, [signer.public]) for code in codes]
         return write_license_file(pool, sequence, read)
 
-    def install(self, counts: Mapping[str, int], at: str = "") -> None:
+    def install(
+        self, counts: Mapping[str, int], at: str = "", prices: Sequence[PriceCode] = ()
+    ) -> None:
         """Install a new license file and wait until every running server has its seats."""
         self._sequence += 1
-        text = self.license_text(counts, sequence=self._sequence)
+        text = self.license_text(counts, sequence=self._sequence, prices=prices)
         answer = self.ask(at or self.names[0], "PUT", "/v1/license", content=text.encode())
         assert answer.status == 200, answer
         self.wait_everywhere(
