@@ -1,9 +1,9 @@
-"""Benchmark what proofs and per-user limits cost, relative to a plain checkout.
+"""Benchmark what proofs, prices and per-user limits cost, relative to a plain checkout.
 
 64 clients repeatedly check a seat out and in on a pool of three, on behalf of 2,000 users. Runs
 alternate between the kinds of checkout. No user holds two seats at once, so the exit status is 1
 if any request is denied or fails. `--against` adds another licraft build to the same run, such as
-an earlier commit's `build/installed`.
+an earlier commit's `build/installed`. A build without price codes has no rows for them.
 
 Usage: python -m benchmarks.checkout_kinds [--only proof limit-random] [--https] [--limit 2]
        [--seconds 2] [--runs 5] [--against DIR] [--json FILE]
@@ -23,6 +23,8 @@ from pathlib import Path
 from benchmarks.load_generator import LoadResult, Workload, median_load, run_load, warm_up
 from benchmarks.reporting import make_argument_parser, report_results
 from benchmarks.systems import (
+    FIXED_PRICE_PRODUCT,
+    LEVELED_PRODUCT,
     LIMITED_FEATURE,
     USER_LIMIT,
     Endpoint,
@@ -49,19 +51,29 @@ _HEADS = [
 
 @dataclass(frozen=True, slots=True)
 class CheckoutKind:
-    """One row of the table: its label, its load, and whether the pool has a policy."""
+    """One row of the table: its label, its load, and whether the pool has a policy or prices."""
 
     label: str
     workload: Workload
     has_policy: bool = True
     is_cold: bool = False
+    has_prices: bool = False
 
+    def adapt_setup(self, setup: PoolSetup) -> PoolSetup:
+        """Return the setup of the pool on which this row is measured."""
+        limit = setup.user_limit if self.has_policy else 0
+        return replace(setup, user_limit=limit, prices=self.has_prices)
+
+
+_priced = partial(CheckoutKind, has_policy=False, has_prices=True)
 
 KINDS = {
     "plain": CheckoutKind("plain", _unlimited(), has_policy=False),
     "plain-spread": CheckoutKind("plain, all servers", _unlimited(servers="all"), has_policy=False),
     "no-rule": CheckoutKind("policy, no rule for the feature", _unlimited()),
     "proof": CheckoutKind("proof", _unlimited(proofs=True), has_policy=False),
+    "fixed-price": _priced("fixed price", _unlimited(FIXED_PRICE_PRODUCT)),
+    "leveled": _priced("leveled", _unlimited(LEVELED_PRODUCT)),
     "limit-cold": CheckoutKind("limit, leader, no warm-up", _limited(), is_cold=True),
     "limit-leader": CheckoutKind("limit, leader", _limited()),
     "limit-follower": CheckoutKind("limit, follower", _limited(servers="follower")),
@@ -86,27 +98,34 @@ def measure(
 ) -> Results:
     """Measure each kind of checkout on each build. `builds` has each build's environment."""
     loads: dict[str, dict[str, list[LoadResult]]] = {
-        build: {name: [] for name in kinds} for build in builds
+        build: {name: [] for name in kinds if _can_run(environ, KINDS[name])}
+        for build, environ in builds.items()
     }
-    setups = {True: setup, False: replace(setup, user_limit=0)}
+    setups = {name: KINDS[name].adapt_setup(setup) for name in kinds}
     with ExitStack() as stack:
         pools = {
-            (build, has_policy): stack.enter_context(
-                run_pinned_licraft(3, environ=environ, setup=setups[has_policy])
-            )
+            (build, each): stack.enter_context(run_pinned_licraft(3, environ=environ, setup=each))
             for build, environ in builds.items()
-            for has_policy in {KINDS[name].has_policy for name in kinds}
+            for each in {setups[name] for name in loads[build]}
         }
         for run in range(1, runs + 1):
             print(f"run {run} of {runs}", file=sys.stderr)
             for name in kinds:
                 for build in builds:
-                    served = pools[build, KINDS[name].has_policy]
-                    loads[build][name].append(_run_kind(served, KINDS[name], seconds))
+                    if name in loads[build]:
+                        served = pools[build, setups[name]]
+                        loads[build][name].append(_run_kind(served, KINDS[name], seconds))
     return {
         build: {name: median_load(each) for name, each in found.items()}
         for build, found in loads.items()
     }
+
+
+def _can_run(environ: Mapping[str, str], kind: CheckoutKind) -> bool:
+    """Return whether the build with this environment supports a kind of checkout."""
+    if not kind.has_prices or "PYTHONPATH" not in environ:
+        return True
+    return Path(environ["PYTHONPATH"], "licraft/core/prices.py").exists()
 
 
 def _run_kind(served: Endpoint, kind: CheckoutKind, seconds: float) -> LoadResult:

@@ -41,6 +41,8 @@ from licraft.server.consensus.pool_key import PoolKey
 FEATURE = "cad"
 LIMITED_FEATURE = "sim"
 USER_LIMIT = 2
+UNITS, PRICE = "units", 5
+FIXED_PRICE_PRODUCT, LEVELED_PRODUCT = "solve", "mesh"
 POOL = "bench"
 SEATS = 1000
 READY_WITHIN_S = 120.0
@@ -69,11 +71,13 @@ class PoolSetup:
 
     With `proofs`, the license codes are bound to the pool's key. If `user_limit` is not 0, a policy
     allows each user that many seats of `LIMITED_FEATURE`, and has no rule for other features.
+    With `prices`, `FIXED_PRICE_PRODUCT` and `LEVELED_PRODUCT` each cost `PRICE` seats of `UNITS`.
     """
 
     https: bool = False
     proofs: bool = False
     user_limit: int = 0
+    prices: bool = False
 
 
 PLAIN = PoolSetup()
@@ -190,7 +194,7 @@ def run_licraft_pool(
 
     `environ` overrides settings through `LICRAFT_*` variables. If `core` is set, all servers are
     pinned to it. `processes` is the number of processes per server. If `setup` has a per-user
-    limit, `seats` must include `LIMITED_FEATURE`.
+    limit, `seats` must include `LIMITED_FEATURE`, and if it has prices, `UNITS`.
     """
     with tempfile.TemporaryDirectory(prefix="licraft-bench-") as place:
         folder = Path(place) / "pool"
@@ -200,7 +204,8 @@ def run_licraft_pool(
         key = write_keys(Path(place) / "vendor")
         (folder / "vendor.pub").write_text((Path(place) / "vendor" / "vendor.pub").read_text())
         pool_key = PoolKey((folder / "pool.secret").read_text().strip()).public
-        license_text = write_license(key, 1, seats, pool_key if setup.proofs else None)
+        bound_to = pool_key if setup.proofs else None
+        license_text = write_license(key, 1, seats, bound_to, prices=setup.prices)
         nodes = {}
         for server in plan.servers:
             (folder / f"{server.name}.lic").write_text(license_text)
@@ -240,6 +245,7 @@ def run_pinned_licraft(
 ) -> Iterator[Endpoint]:
     """Run a pool with default settings on one core, and yield the leader's endpoint."""
     features = {FEATURE: seats} | ({LIMITED_FEATURE: seats} if setup.user_limit else {})
+    features |= {UNITS: seats * PRICE} if setup.prices else {}
     with run_licraft_pool(servers, features, environ, core=0, setup=setup) as pool:
         yield find_leader_endpoint(pool)
 
@@ -351,13 +357,25 @@ def preload_checkouts(served: Endpoint, count: int) -> list[str]:
 
 
 def write_license(
-    key: VendorPrivateKey, sequence: int, seats: Mapping[str, int], pool_key: str | None = None
+    key: VendorPrivateKey,
+    sequence: int,
+    seats: Mapping[str, int],
+    pool_key: str | None = None,
+    *,
+    prices: bool = False,
 ) -> str:
-    """Return a license file with these features and seat counts, and no expiry date."""
+    """Return a license file with these features and seat counts, and no expiry date.
+
+    `prices` adds the price codes that `PoolSetup` describes.
+    """
     codes = [
         make_code(key, feature=feature, count=count, pool_key=pool_key)
         for feature, count in seats.items()
     ]
+    if prices:
+        sell = partial(make_code, key, paid_with=UNITS, price=PRICE, pool_key=pool_key)
+        codes.append(sell(feature=FIXED_PRICE_PRODUCT))
+        codes.append(sell(feature=LEVELED_PRODUCT, level="user,host"))
     return write_license_file(POOL, sequence, [read_code(code, [key.public]) for code in codes])
 
 
