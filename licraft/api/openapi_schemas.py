@@ -341,6 +341,8 @@ _DESCRIPTIONS_BY_TYPE = {
     "CheckoutsRequest.options": _REQUIRED_OPTIONS,
     "OfflineRequest.options": _REQUIRED_OPTIONS,
     "CheckoutRequest.alternatives": "Further features to try, in order of preference",
+    "CodeView.cap": "For a price code, the most seats that may be in use at once; null for no cap",
+    "CodeView.level": "For a price code, the attributes in which leveled programs agree",
     "ProductView.name": "The product's name",
     "ProductView.cap": "The most seats of the product that may be in use at once; null for no cap",
     "ProductView.level": "The attributes in which programs must agree to be leveled; may be empty",

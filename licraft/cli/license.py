@@ -50,7 +50,7 @@ _COLUMNS: Columns[CodeView] = {
     "ID": lambda code: code.id,
     "FEATURE": lambda code: code.feature,
     "VERSION": lambda code: code.version,
-    "SEATS": lambda code: code.count,
+    "SEATS": lambda code: code.count or None,
     "STARTS": lambda code: code.starts,
     "EXPIRES": lambda code: code.expires,
     "POOL": lambda code: code.pool,
@@ -109,14 +109,18 @@ def request(pool: PoolOptions) -> None:
 
 @license.command()
 @click.option("--text", "as_text", is_flag=True, help="Print the license file itself.")
-@click.option("--feature", metavar="FEATURE", help="Only the codes of this feature.")
+@click.option(
+    "--feature",
+    metavar="FEATURE",
+    help="Only the codes of this feature, and those that are paid with it.",
+)
 @pool_options
 def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
     """Show the installed license file.
 
     A code grants seats only if its STATUS is `valid`. Otherwise STATUS gives the reason:
     `not_started`, `expired`, `other_pool`, `bad_signature`, or `superseded` (another code REPLACES
-    it).
+    it). A code with a PRICE has no seats: its feature is paid with seats of another feature.
 
     \b
     licraft license show
@@ -141,7 +145,7 @@ def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
                 "file with the same sequence number: `licraft license diff` shows the difference"
             )
         click.echo()
-        codes = [code for code in found.codes if feature in (None, code.feature)]
+        codes = [code for code in found.codes if feature in (None, code.feature, code.paid_with)]
         _print_codes(codes)
 
 
@@ -289,8 +293,8 @@ def add_code(
                 f"found {len(codes)} license codes: with --distribution or --threshold, add one "
                 "code at a time"
             )
-        for text in codes:  # Validate every code before adding any.
-            read_code(text, ())
+        # This validates every code before any is added. A price needs its counted feature first.
+        codes.sort(key=lambda text: read_code(text, ()).price is not None)
     what = "the code is" if len(codes) == 1 else f"{len(codes)} codes are"
     with pool.create_client() as client, _explain_older_servers():
         _confirm_seat_reductions(client, "\n".join(codes), yes)
@@ -306,27 +310,38 @@ def add_code(
 
 
 def _print_codes(codes: Sequence[CodeView]) -> None:
-    """Print a table of license codes, with a column for the vendor's limits if there are any."""
+    """Print a table of license codes, with columns for limits and prices if there are any."""
     columns = dict(_COLUMNS)
     if any(code.max_ttl or code.no_write_off or code.grace_days is not None for code in codes):
         from licraft.licensing.codes import format_limits
 
         columns["LIMITS"] = lambda code: format_limits(code) or None
+    if any(code.paid_with for code in codes):
+        from licraft.licensing.prices import format_price
+
+        columns["PRICE"] = lambda code: format_price(code) or None
     print_table(columns, codes, _OPTIONAL_COLUMNS)
 
 
 @contextmanager
 def _explain_older_servers() -> Iterator[None]:
-    """Add the remedy to the error with which an older server rejects a vendor's limits."""
+    """Add the remedy to the error with which an older server rejects a limit or a price."""
     from licraft.licensing.codes import LIMIT_FIELDS
+    from licraft.licensing.prices import PRICE_FIELDS
 
     try:
         yield
     except LicenseError as error:
-        if not any(f"unknown field `{name}`" in str(error) for name in LIMIT_FIELDS):
+        unknown = set(re.findall("unknown field `(.*?)`", str(error)))
+        # An older server stops at the first field that it rejects, which may be the missing cap.
+        if unknown.intersection(PRICE_FIELDS) or "got `null` - at `$.count`" in str(error):
+            what = "price codes"
+        elif unknown.intersection(LIMIT_FIELDS):
+            what = "this vendor limit"
+        else:
             raise
         raise LicenseError(
-            f"{error}. The server is too old for this vendor limit: first upgrade all servers"
+            f"{error}. The server is too old for {what}: first upgrade all servers"
         ) from error
 
 
@@ -436,14 +451,7 @@ def diff(pool: PoolOptions, files: tuple[str, ...]) -> None:
             click.echo(f"{sanitize_for_terminal(name)}: {what}, SHA-256 {file.sha256[:12]}...")
         if rows:
             click.echo()
-            columns: dict[str, Callable[[dict[str, object]], object]] = {
-                heading: itemgetter(key) for key, heading in _DIFF_HEADINGS.items()
-            }
-            # Two codes may differ only in their pool key. A prefix is enough to tell keys apart.
-            columns["POOL KEY"] = lambda row: row["pool_key"] and f"{row['pool_key']:.8}..."
-            if not any(row["pool_key"] for row in rows):
-                del columns["POOL KEY"]
-            print_table(columns, rows, ("STARTS", "POOL", "VERSION", "THRESHOLD"))
+            _print_differences(rows)
         else:
             click.echo("both have the same codes")
         name, file = pair[1]
@@ -476,6 +484,22 @@ _DIFF_HEADINGS = {
 """The column heading for each field of a `license diff` row."""
 
 NamedFile = tuple[str, "LicenseFile"]
+
+
+def _print_differences(rows: Sequence[dict[str, object]]) -> None:
+    from licraft.licensing.prices import format_price
+
+    columns: dict[str, Callable[[dict[str, object]], object]] = {
+        heading: itemgetter(key) for key, heading in _DIFF_HEADINGS.items()
+    }
+    # Two codes may differ only in their pool key. A prefix is enough to tell keys apart.
+    columns["POOL KEY"] = lambda row: row["pool_key"] and f"{row['pool_key']:.8}..."
+    if not any(row["pool_key"] for row in rows):
+        del columns["POOL KEY"]
+    if any("price" in row for row in rows):
+        columns["SEATS"] = lambda row: row["count"] or None
+        columns["PRICE"] = lambda row: format_price(row) or None
+    print_table(columns, rows, ("STARTS", "POOL", "VERSION", "THRESHOLD"))
 
 
 def _parse_license_unverified(file: str) -> LicenseFile:
@@ -522,6 +546,7 @@ def _diff_license_codes(one: NamedFile, other: NamedFile) -> Iterator[dict[str, 
     among servers or a different borrowing threshold.
     """
     from licraft.core.seat_distribution import format_distribution
+    from licraft.licensing.prices import price_fields
 
     def terms(code: LicenseCode) -> tuple[object, ...]:
         return code.code, code.distribution, code.threshold
@@ -535,6 +560,7 @@ def _diff_license_codes(one: NamedFile, other: NamedFile) -> Iterator[dict[str, 
                 "distribution": format_distribution(code.distribution)
                 if code.distribution
                 else None,
+                **price_fields(code),
                 "code": code.code,
             }
 
@@ -550,7 +576,8 @@ def _warn_of_codes_for_other_pools(codes: Iterable[CodeView], pool: str) -> None
             cause = f"is for the pool `{code.pool}`, not for `{pool}`"
         else:
             cause = f"is only for the pool `{code.pool}`, and --pool was not given"
-        print_message(f"{code.feature} {cause}: {format_seats(code.count)} cannot be used")
+        what = "its price code" if code.paid_with else format_seats(code.count)
+        print_message(f"{code.feature} {cause}: {what} cannot be used")
 
 
 def _describe_code_replacements(
@@ -590,8 +617,12 @@ def _describe_code_replacements(
 
 
 def _format_code_seats(codes: Iterable[CodeView]) -> str:
-    """Format the seats of license codes, for example `2 seats for 2026 and 1 seat`."""
-    parts = [format_seats(c.count) + (f" for {c.version}" if c.version else "") for c in codes]
+    """Format the seats or prices of license codes, for example `2 seats for 2026 and 1 seat`."""
+    parts = [
+        (f"price {c.price} {c.paid_with}" if c.paid_with else format_seats(c.count))
+        + (f" for {c.version}" if c.version else "")
+        for c in codes
+    ]
     return join_names(parts)
 
 

@@ -29,10 +29,12 @@ def licensed_seat_schedules(
     """Return each feature's licensed seat count today and on each date when it changes.
 
     `state_version` is the pool's state format version, which selects the rules for replaced license
-    codes.
+    codes. A feature that has only price codes is left out.
     """
     found = {}
     for feature, codes in group_codes_by_feature(license).items():
+        if all(code.price for code in codes):
+            continue
         part, steps = replace(license, codes=codes), [(today, -1)]
         for day in (today, *_future_change_dates(codes, today)[:_MAX_SCHEDULE_DATES]):
             count = licensed_seat_counts(part, pool, day, pool_key, state_version)[feature]
@@ -84,7 +86,7 @@ def last_day_with_current_seats(
     end = next((day for day, count in plan if count < plan[0][1]), None)
     if end is not None:
         return end - _DAY
-    ends = [code.expires for code in license.codes]
+    ends = [code.expires for code in license.codes if code.price is None]
     return None if None in ends else max(filter(None, ends))  # The date is past the schedule.
 
 
@@ -145,7 +147,7 @@ def find_upcoming_expiries(
         days = (day - today).days
         notice = min(n for n in EXPIRY_WARNING_DAYS if days <= n)
         for feature in features:
-            if (fewer := before[feature] - after[feature]) > 0:
+            if (fewer := before.get(feature, 0) - after.get(feature, 0)) > 0:
                 found[feature] = UpcomingExpiry(feature, day, days, fewer, notice)
     return found
 

@@ -29,7 +29,15 @@ from licraft.errors import LicenseError
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.lint import check_option_value
 from licraft.licensing.pasted_text import PREFIX, SIGNATURE_CHARS, long_dash, readings
-from licraft.licensing.prices import build_price
+from licraft.licensing.prices import (
+    PRICE_FIELDS,
+    build_price,
+    format_price,
+    normalize_level,
+    normalize_price,
+    price_fields,
+    signed_count,
+)
 from licraft.licensing.quoting import character, one_line, shown
 from licraft.schema.fields import MAX_COUNT, RequestId
 from licraft.schema.licenses import CodeView
@@ -72,7 +80,13 @@ GraceDays = Annotated[int, Meta(ge=0, le=MAX_GRACE_DAYS)]
 
 _PARSE_CACHE_SIZE = 10_000
 _MAX_KEYS_IN_MESSAGE = 3
-_TEXT_FIELDS = ("vendor", "id", "feature", "version", "pool")
+_TEXT_FIELDS = ("vendor", "id", "feature", "version", "pool", "paid_with")
+_SEAT_OPTIONS = {
+    "share": "use `level` to let programs share units",
+    "share_limit": "use `level` to let programs share units",
+    OVERDRAFT: "put it in the code of the counted feature",
+}
+"""The options that a price code cannot have, with what to do instead."""
 _CLEAN_CODE = re.compile(rf"{PREFIX}(\.[A-Za-z0-9_-]+){{2}}")
 _BYTE_OFFSET_SUFFIX = re.compile(r"\(byte (\d+)\)$")
 
@@ -105,17 +119,27 @@ class _CodePayload(Struct, forbid_unknown_fields=True, omit_defaults=True):
 
     def parse_price(self) -> Price | None:
         """Return the price of a price code, or None for any other. Raises LicenseError."""
-        if self.paid_with is not None and self.price is not None:
-            if self.paid_with == self.feature:
-                raise LicenseError(f"{shown(self.feature)} cannot be paid with itself")
-            return build_price(
-                self.paid_with, self.price, self.count, self.level, self.add_up, self.order
-            )
-        if self.paid_with or self.price is not None or self.level or self.add_up or self.order != 1:
-            raise LicenseError("a price code needs both `paid_with` and `price`")
-        if self.count is None:
-            raise LicenseError("the license code needs a `count`, unless it is a price code")
-        return None
+        if self.paid_with is None or self.price is None:
+            if self.paid_with or self.price is not None:
+                raise LicenseError("a price code needs both `paid_with` and `price`")
+            if self.level or self.add_up or self.order != 1:
+                raise LicenseError("`level`, `add_up` and `order` need `paid_with` and `price`")
+            if self.count is None:
+                raise LicenseError(
+                    "the license code's payload is wrong: it needs a `count`, or `paid_with` and "
+                    "`price`"
+                )
+            return None
+        if self.paid_with == self.feature:
+            raise LicenseError(f"{shown(self.feature)} cannot be paid with itself")
+        for name, remedy in _SEAT_OPTIONS.items():
+            if name in self.options:
+                raise LicenseError(
+                    f"a price code has no seats, so it cannot have the option `{name}`: {remedy}"
+                )
+        return build_price(
+            self.paid_with, self.price, self.count, self.level, self.add_up, self.order
+        )
 
 
 class _LicenseCodeOrder(Struct, forbid_unknown_fields=True):
@@ -136,6 +160,11 @@ class _LicenseCodeOrder(Struct, forbid_unknown_fields=True):
     max_ttl: str | int | None = None  # Seconds, or a duration such as "5m".
     no_write_off: bool | None = None
     grace_days: GraceDays | None = None
+    paid_with: Text | None = None
+    price: str | int | float | None = None  # `make_code` validates it, for a clearer error message.
+    level: str | list[str] | None = None
+    add_up: bool | None = None
+    order: Count | None = None
 
 
 class _OrderWithCustomer(_LicenseCodeOrder):
@@ -164,11 +193,11 @@ def make_code(
     grace_days: int | None = None,
     paid_with: str | None = None,
     price: int | str | None = None,
-    level: str = "",
+    level: str | Iterable[str] | None = None,
     add_up: bool = False,
-    order: int = 1,
+    order: int | None = None,
 ) -> str:
-    """Create a signed license code for `count` seats of `feature`.
+    """Create a signed license code for `count` seats of `feature`, or for its price.
 
     The seats of several codes for the same feature add up.
 
@@ -181,6 +210,12 @@ def make_code(
     `max_ttl` limits the time to live of a seat with a license proof, in seconds. `no_write_off`
     forbids writing off offline seats. `grace_days` is how long running applications keep their
     seats after `expires`. Servers before state version 4 reject a code that has any of the three.
+
+    With `paid_with` and `price`, the result is a price code: each seat of `feature` costs `price`
+    seats (units) of the feature `paid_with`. The price may also be a table, such as "1:5,4:8", and
+    `count` is then an optional cap. Programs that agree in the client attributes `level` pay only
+    the highest of their prices. With `add_up`, their seats are added before the price is looked up.
+    Of a feature's price codes, the one with the lowest `order` (default 1) is tried first.
 
     Raises LicenseError for anything that `read_code` would reject.
     """
@@ -206,10 +241,10 @@ def make_code(
         **({"no_write_off": no_write_off} if no_write_off else {}),
         **({} if grace_days is None else {"grace_days": grace_days}),
         **({} if paid_with is None else {"paid_with": paid_with}),
-        **({} if price is None else {"price": str(price)}),
-        **({"level": level} if level else {}),
+        **({} if price is None else {"price": normalize_price(price)}),
+        **({"level": attributes} if (attributes := normalize_level(level or "")) else {}),
         **({"add_up": add_up} if add_up else {}),
-        **({} if order == 1 else {"order": order}),
+        **({} if order in (None, 1) else {"order": order}),
     }
     try:
         body = msgspec.json.encode(payload, order="sorted")
@@ -248,10 +283,10 @@ def _build_code_options(given: Mapping[str, str], replaces: Iterable[str]) -> di
 def sign_payload(key: VendorPrivateKey, payload: str | bytes) -> str:
     """Create a signed license code from a JSON object that holds the arguments of `make_code`.
 
-    `feature` and `count` are required. Dates are "YYYY-MM-DD". `expires` may also be a duration
-    such as "30d", which means 30 whole days from `starts` or from tomorrow. If `renews` holds an
-    old code, the new code starts when the old one ends and inherits any terms that are not given.
-    Raises LicenseError.
+    `feature` is required, and either `count` or `paid_with` and `price`. Dates are "YYYY-MM-DD".
+    `expires` may also be a duration such as "30d", which means 30 whole days from `starts` or from
+    tomorrow. If `renews` holds an old code, the new code starts when the old one ends and inherits
+    any terms that are not given. Raises LicenseError.
     """
     return sign_order(key, read_order(payload), datetime.now(UTC).date())
 
@@ -283,7 +318,8 @@ def sign_order(key: VendorPrivateKey, order: Mapping[str, Any], today: date) -> 
     old = (
         read_code_to_renew(text, key) if (text := fields.pop("renews", None)) is not None else None
     )
-    for name in ("feature", "count"):
+    is_priced = any(fields.get(name) is not None for name in ("paid_with", "price"))
+    for name in ("feature", *(("paid_with", "price") if is_priced else ("count",))):
         if fields.get(name) is None and old is None:
             raise LicenseError(f"the payload is wrong: Object missing required field `{name}`")
     for name in ("starts", "expires"):
@@ -330,10 +366,12 @@ def inherited_terms(old: LicenseCode) -> dict[str, Any]:
 
     The result holds all arguments of `make_code` except the ID and the dates.
     """
-    names = ("vendor", "feature", "count", "version", "pool", "pool_key", *LIMIT_FIELDS)
+    names = ("vendor", "feature", "version", "pool", "pool_key", *LIMIT_FIELDS)
     overdraft = {OVERDRAFT: str(old.overdraft)} if old.overdraft else {}
     options = {**old.program_options, **overdraft}
-    return {**{name: getattr(old, name) for name in names}, "options": options}
+    price = {name: value for name, value in price_fields(old).items() if name in PRICE_FIELDS}
+    same = {name: getattr(old, name) for name in names}
+    return {**same, **price, "count": signed_count(old), "options": options}
 
 
 def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
@@ -351,14 +389,21 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
         raise LicenseError(
             f"the old code is for {old.feature}: a renewal cannot change the feature"
         )
+    if old.price is None and any(terms.get(name) is not None for name in ("paid_with", "price")):
+        raise LicenseError(
+            "the old code grants seats, and a renewal cannot turn them into a price: create the "
+            f"price code with --replaces {old.id}"
+        )
     kept = {**inherited_terms(old), "starts": renewal_start_date(old)}
+    if terms.get("level") is not None and not terms["level"]:
+        kept["add_up"] = False
     if terms.get("expires"):
         id = f"{RENEWAL_ID_SUFFIX.sub('', old.id)}:{terms['expires']}"
         kept["id"] = id if len(id) <= MAX_ID_CHARS else None
     given = {
         name: value
         for name, value in terms.items()
-        if value or (name in LIMIT_FIELDS and value is not None)
+        if value or (name in (*LIMIT_FIELDS, *PRICE_FIELDS) and value is not None)
     }
     replaces = dict.fromkeys((old.id, *given.pop("replaces", ())))
     return make_code(key, **{**kept, **given}, replaces=replaces)
@@ -370,8 +415,8 @@ def _explain_order_error(message: str, form: type[_LicenseCodeOrder]) -> str:
     known = get_close_matches(unknown[1], form.__struct_fields__, 1) if unknown else []
     if known:
         return f"{one_line(message)}: did you mean `{known[0]}`?"
-    if message.endswith("`$.count`"):
-        return f"`count` has to be a whole number from 1 to {MAX_COUNT}, without quotes"
+    if number := re.search(r"`\$\.(count|order)`$", message):
+        return f"`{number[1]}` has to be a whole number from 1 to {MAX_COUNT}, without quotes"
     return one_line(message)
 
 
@@ -445,7 +490,15 @@ def code_view(code: LicenseCode, status: str) -> CodeView:
         max_ttl=code.max_ttl,
         no_write_off=code.no_write_off,
         grace_days=code.grace_days,
+        **price_fields(code),
     )
+
+
+def describe_code(code: LicenseCode) -> str:
+    """Say what a license code grants, as in `5 of cad` or `sim at 25 units per seat`."""
+    if code.price is None:
+        return f"{code.count} of {code.feature}"
+    return f"{code.feature} at {format_price(code)}"
 
 
 def format_limits(code: LicenseCode | CodeView) -> str:
@@ -458,13 +511,13 @@ def format_limits(code: LicenseCode | CodeView) -> str:
     return ", ".join(part for part in parts if part)
 
 
-def find_limit_fields(code: LicenseCode) -> list[str]:
+def find_newer_fields(code: LicenseCode) -> list[str]:
     """Return the names of the fields for which older servers reject a license code.
 
     This reads the payload, because those servers also reject a field that is null or false.
     """
     payload = json.loads(_extract_payload(code.code))
-    return [name for name in LIMIT_FIELDS if name in payload]
+    return [name for name in (*LIMIT_FIELDS, *PRICE_FIELDS) if name in payload]
 
 
 def distrust(code: LicenseCode, keys: Iterable[VendorPublicKey]) -> str:

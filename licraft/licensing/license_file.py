@@ -31,7 +31,7 @@ import yaml
 from licraft.core.license import LicenseCode, LicenseFile
 from licraft.core.seat_distribution import format_distribution, parse_distribution
 from licraft.errors import LicenseError, TextError
-from licraft.licensing.codes import MAX_CODE_CHARS, distrust, read_code
+from licraft.licensing.codes import MAX_CODE_CHARS, describe_code, distrust, read_code
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.quoting import first_of, one_line, shown
 from licraft.schema.fields import MAX_LICENSE_BYTES
@@ -102,7 +102,7 @@ def read_license_file(text: str, keys: Iterable[VendorPublicKey], pool: str) -> 
             document,
             index,
             "code",
-            f"{code.count} of {code.feature}, id {code.id}, is not signed by a trusted vendor: "
+            f"{describe_code(code)}, id {code.id}, is not signed by a trusted vendor: "
             f"{distrust(code, trusted_keys)}",
         )
         for index, code in enumerate(file.codes)
@@ -162,6 +162,14 @@ def file_numbers(file: LicenseFile) -> list[int]:
             numbers.append(number)
     # The counts differ if the file is not formatted the way `write_license_file` writes it.
     return numbers if len(numbers) == len(file.codes) else [file.sequence] * len(file.codes)
+
+
+def explain_seat_setting_on_price(code: LicenseCode, setting: str) -> str:
+    """Explain why a price code cannot have a distribution or a borrowing threshold."""
+    return (
+        f"the price code for {code.feature} has no seats, so it cannot have a {setting}: set that "
+        "for the code of the counted feature"
+    )
 
 
 class _FieldError(Exception):
@@ -279,6 +287,9 @@ def _parse_license_code_entry(entry: object, keys: tuple[VendorPublicKey, ...]) 
         code = read_code(text, keys)
     except LicenseError as fault:
         raise _FieldError("code", str(fault)) from None
+    for key in _CODE_KEYS[1:] if code.price else ():
+        if entry.get(key) is not None:
+            raise _FieldError(key, explain_seat_setting_on_price(code, f"`{key}`"))
     distribution = _validate_seat_distribution(entry.get("distribution"), code.count)
     threshold = _validate_borrowing_threshold(
         entry.get("borrowing_threshold", entry.get("threshold"))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import math
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
@@ -41,6 +42,7 @@ from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.lint import suggest_spelling
 from licraft.licensing.pasted_text import PREFIX
 from licraft.licensing.pool_history import PoolRequest, validate_history
+from licraft.licensing.prices import format_price, signed_count
 from licraft.licensing.quoting import shown
 from licraft.licensing.term_changes import find_wider_terms
 from licraft.util.text_input import normalize_nfc
@@ -206,11 +208,17 @@ class SalesHistory:
         return sale
 
     def upgrade(
-        self, key: VendorPrivateKey, id: str, version: str, count: int | None = None
+        self,
+        key: VendorPrivateKey,
+        id: str,
+        version: str,
+        count: int | None = None,
+        price: int | str | None = None,
     ) -> list[Sale]:
         """Replace a license code with one for a newer product version.
 
         If only `count` of its seats are upgraded, a second code holds the rest at the old version.
+        The cap of a price code is split in the same way, and `price` sets the new version's price.
         """
         old = read_code_to_renew(self.get_sale(id).code.code, key)
         if old.version is None:
@@ -219,18 +227,24 @@ class SalesHistory:
             version
         ) <= product_version.version_coverage_sort_key(old.version):
             raise LicenseError(f"{id} is for version {old.version}, and {version} is not newer")
-        count = old.count if count is None else count
-        if not 1 <= count <= old.count:
-            raise LicenseError(f"{id} has {old.count} seats, so {count} cannot be upgraded")
+        if price is not None and old.price is None:
+            raise LicenseError(f"{id} grants seats, so it has no price to change")
+        seats = signed_count(old)
+        if count is not None and not 1 <= count <= (seats or 0):
+            has = f"a cap of {seats}" if old.price else f"{seats} seats"
+            raise LicenseError(
+                f"{id} has {has if seats else 'no cap'}, so {count} cannot be upgraded"
+            )
         kept = {
             **inherited_terms(old),
             "starts": self._find_upgrade_start_date(old),
             "expires": old.expires,
             REPLACES: id,
         }
-        orders = [{**kept, "version": version, "count": count}]
-        if count < old.count:  # Only the first code gets the overdraft.
-            orders.append({**kept, "count": old.count - count, "options": old.program_options})
+        repriced = {} if price is None else {"price": price}
+        orders = [{**kept, **repriced, "version": version, "count": count or seats}]
+        if count and seats and count < seats:  # Only the first code gets the overdraft.
+            orders.append({**kept, "count": seats - count, "options": old.program_options})
         return [
             self.sell(key, order, self._make_upgrade_id(id, order["version"])) for order in orders
         ]
@@ -444,16 +458,20 @@ class SalesHistory:
         """
         others = self.find_replacement_sales(old)
         together = all(sale.code.id in self.unsaved for sale in others)
-        seats = code.count + sum(sale.code.count for sale in others)
-        if others and not (together and seats <= old.code.count):
+        had, *parts = (
+            each.count if old.code.price is None else signed_count(each) or math.inf
+            for each in (old.code, code, *(sale.code for sale in others))
+        )
+        if others and not (together and sum(parts) <= had):
             line = _walk_replacement_chain(others, self.find_replacement_sales)
             ids = [
                 sale.code.id
                 for sale in [s for s in line if not self.find_replacement_sales(s)] or line
             ]
+            effect = "be valid beside the first" if code.price else "add to its seats"
             raise LicenseError(
-                f"{old.code.id} has already been replaced, and a second replacement would add to "
-                f"its seats: specify {' or '.join(ids[:5])} instead"
+                f"{old.code.id} has already been replaced, and a second replacement would "
+                f"{effect}: specify {' or '.join(ids[:5])} instead"
             )
 
     def _find_replaced_sales(self, sale: Sale) -> list[Sale]:
@@ -463,12 +481,12 @@ class SalesHistory:
         """Return the start date for a license code that upgrades `code` to a newer version.
 
         Normally the upgrade starts on the same date as `code`. But `code` may be the last in a
-        series of renewals with no gaps and the same number of seats. The upgrade then starts on the
+        series of renewals with no gaps and the same seats or price. The upgrade then starts on the
         same date as the first code in that series.
         """
         for before in self._find_replaced_sales(self._by_id[code.id]):
             follows = code.starts is not None and code.starts == renewal_start_date(before.code)
-            if follows and code.count == before.code.count:
+            if follows and (code.count, code.price) == (before.code.count, before.code.price):
                 return self._find_upgrade_start_date(before.code)
         return code.starts
 
@@ -584,6 +602,7 @@ def _reject_id_conflict(known: Sale, sale: Sale) -> None:
     """
     ours, theirs = _extract_comparable_terms(known.code), _extract_comparable_terms(sale.code)
     pairs = {f.name: (getattr(ours, f.name), getattr(theirs, f.name)) for f in fields(ours)}
+    pairs["price"] = format_price(ours) or None, format_price(theirs) or None
     differing = [
         "other options, or replaces other codes"
         if name == "options"

@@ -27,6 +27,7 @@ from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.lint import LicenseWarning, lint_license_code
 from licraft.licensing.pasted_text import PREFIX
 from licraft.licensing.pool_history import record_requests
+from licraft.licensing.prices import format_price
 from licraft.licensing.quoting import first_of, shown
 from licraft.licensing.sales import Sale, SalesHistory
 from licraft.licensing.spreadsheet import CsvSheet, make_empty_sheet, parse_possible_dates
@@ -76,14 +77,20 @@ class Register:
         return self._record_new_sales(lambda sales: [sales.sell(key, order)], order)[0]
 
     def upgrade(
-        self, key: VendorPrivateKey, old: str, version: str, count: int | None = None
+        self,
+        key: VendorPrivateKey,
+        old: str,
+        version: str,
+        count: int | None = None,
+        price: int | str | None = None,
     ) -> list[Sale]:
         """Replace the license code whose ID is `old` with one for a newer product version.
 
         If `count` is less than the old code's seats, a second code holds the remaining seats.
+        `price` changes the price of a price code.
         """
         return self._record_new_sales(
-            lambda sales: sales.upgrade(key, old, version, count), ["version"]
+            lambda sales: sales.upgrade(key, old, version, count, price), ["version", "price"]
         )
 
     def reissue(
@@ -186,11 +193,11 @@ def _sale_to_row(sale: Sale, today: date) -> dict[str, object]:
     code = sale.code
     same = ("id", "feature", "version", "starts", "expires", "pool", "pool_key", "code")
     options = [f"{name}={value}" for name, value in code.options if name != REPLACES]
-    # The limits get no column of their own, so that existing registers show them too.
-    options += [f"({limits})"] if (limits := format_limits(code)) else []
+    # Prices and limits get no column of their own, so that existing registers show them too.
+    options += [f"({terms})" for terms in (format_price(code), format_limits(code)) if terms]
     return {
         **{name: getattr(code, name) for name in same},
-        **{"customer": sale.customer, "seats": code.count, "sold": today},
+        **{"customer": sale.customer, "seats": code.count or None, "sold": today},
         **{"replaces": " ".join(code.replaces or ()), "options": " ".join(options)},
     }
 
@@ -231,7 +238,7 @@ def _parse_register(
 def _find_edited_cells(row: Mapping[str, str], code: LicenseCode) -> Iterator[str]:
     """Yield a warning for each edited cell that no longer matches its row's license code."""
     seats, days = row.get("seats", ""), parse_possible_dates(row.get("expires", ""))
-    if seats.isdecimal() and seats.lstrip("0") != str(code.count):
+    if seats.isdecimal() and seats.lstrip("0") != str(code.count or ""):
         yield (
             f"`seats` is {shown(seats)}, but the code has {code.count}, and the code takes "
             "precedence"

@@ -11,7 +11,9 @@ from collections.abc import Iterator, Sequence
 from datetime import date
 
 from licraft.core.license import LicenseCode
+from licraft.core.prices import Price
 from licraft.core.product_version import version_coverage_sort_key
+from licraft.licensing.prices import format_price
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
 from licraft.util.value_parsing import format_duration, parse_duration
 
@@ -36,6 +38,8 @@ def _compare_codes(
         yield "count", f"seats {seats} -> {new.count}"
     if new.overdraft > (seats := sum(code.overdraft for code in old)):
         yield "options", f"overdraft {seats} -> {new.overdraft}"
+    if new.price:
+        yield from _compare_prices(new, new.price, old)
     for code in old:
         if code.starts and max(new.starts or today, today) < code.starts:
             yield "starts", f"starts {code.starts} -> {new.starts or 'immediately'}"
@@ -47,6 +51,33 @@ def _compare_codes(
         yield from _compare_pools(new, code)
         yield from _compare_limits(new, code)
         yield from (("options", change) for change in _compare_options(new, code))
+
+
+def _compare_prices(
+    new: LicenseCode, price: Price, old: Sequence[LicenseCode]
+) -> Iterator[tuple[str, str]]:
+    caps = [code.price.cap or math.inf for code in old if code.price]
+    if caps and (price.cap or math.inf) > sum(caps):
+        yield "count", f"cap {sum(caps)} -> {price.cap or 'none'}"
+    for code in old:
+        if (before := code.price) is None:
+            yield "price", f"seats {code.count} -> {format_price(new)}"
+            continue
+        if price.paid_with != before.paid_with:
+            yield "paid_with", f"paid with {before.paid_with} -> {price.paid_with}"
+        if _is_ever_cheaper(price, before):
+            yield "price", f"price {before.text} -> {price.text}"
+        if price.level and not (before.level and set(before.level) <= set(price.level)):
+            yield "level", f"level {','.join(before.level) or 'none'} -> {','.join(price.level)}"
+        if before.add_up and price.level and not price.add_up:
+            yield "add_up", "seats are no longer added up"
+
+
+def _is_ever_cheaper(new: Price, old: Price) -> bool:
+    """Return whether some number of seats costs less at the `new` price, or is newly for sale."""
+    edges = {seats + beyond for seats, _ in (*new.steps, *old.steps) for beyond in (0, 1)}
+    costs = ((new.units_for(count), old.units_for(count)) for count in {1, *edges})
+    return any(now is not None and (was is None or now < was) for now, was in costs)
 
 
 def _compare_pools(new: LicenseCode, old: LicenseCode) -> Iterator[tuple[str, str]]:

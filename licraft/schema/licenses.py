@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from licraft.schema.fields import MAX_COUNT, Name
 
@@ -46,6 +46,13 @@ class CodeView(Struct):
     max_ttl: int | None = None
     no_write_off: bool = False
     grace_days: int | None = None
+    # Only a price code has these fields. Its `count` is 0, because it grants no seats.
+    paid_with: str | UnsetType = UNSET
+    price: str | UnsetType = UNSET
+    cap: int | UnsetType | None = UNSET
+    level: list[str] | UnsetType = UNSET
+    add_up: bool | UnsetType = UNSET
+    order: int | UnsetType = UNSET
 
 
 class ConflictView(Struct):

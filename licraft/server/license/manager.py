@@ -28,9 +28,13 @@ from licraft.core.license import (
 )
 from licraft.core.state import PoolState
 from licraft.errors import LicenseError, NotExecuted, ProposalError, TextError
-from licraft.licensing.codes import LIMITS_SINCE, read_code
+from licraft.licensing.codes import LIMITS_SINCE, describe_code, read_code
 from licraft.licensing.keys import VendorPublicKey
-from licraft.licensing.license_file import parse_license_file, read_license_file
+from licraft.licensing.license_file import (
+    explain_seat_setting_on_price,
+    parse_license_file,
+    read_license_file,
+)
 from licraft.licensing.pasted_text import PREFIX, split_codes
 from licraft.replication.engine import MAX_COMMAND_BYTES
 from licraft.schema.licenses import LicensePreview
@@ -44,7 +48,7 @@ from licraft.server.license.merge import (
     append_license_code,
     compare_with_installed,
     merge_file,
-    reject_unsupported_limits,
+    reject_unsupported_codes,
     stale_sequence_error,
 )
 from licraft.server.license.preview import preview_license_change, seats_in_use
@@ -197,6 +201,9 @@ class LicenseManager:
             distribution=distribution,
             threshold=threshold,
         )
+        if code.price and (distribution or threshold):
+            setting = "distribution" if distribution else "borrowing threshold"
+            raise LicenseError(explain_seat_setting_on_price(code, setting))
         return await self._update_installed_file(
             lambda pools: self._add_license_code_if_new(pools, code)
         )
@@ -214,7 +221,7 @@ class LicenseManager:
         new, installed = await asyncio.to_thread(make), state.license
         if new.sequence <= installed.sequence and not new.says_the_same(installed):
             raise _stale_file_error(new, installed.sequence)
-        reject_unsupported_limits(new, state)
+        reject_unsupported_codes(new, state)
         return await asyncio.to_thread(
             preview_license_change, state, new, seats_in_use(state), what
         )
@@ -241,7 +248,7 @@ class LicenseManager:
         if known.code == code.code:
             return installed
         raise LicenseError(
-            f"another code has the id {code.id} already ({known.count} of {known.feature}): "
+            f"another code has the id {code.id} already ({describe_code(known)}): "
             "ask the vendor for a code with an id of its own"
         )
 
@@ -256,7 +263,7 @@ class LicenseManager:
                 file = await asyncio.to_thread(update, installed)
                 if file is installed:
                     return installed.sequence
-                reject_unsupported_limits(file, self.state)
+                reject_unsupported_codes(file, self.state)
                 short = await asyncio.to_thread(pack_license, file)
                 outcome = await self._commit_install(InstallLicense(short, installed.sequence))
                 if outcome.effect is not CommandEffect.NONE:
@@ -270,7 +277,7 @@ class LicenseManager:
         """Parse a license code. Raise `LicenseError` if it can never grant a seat in this pool."""
         state = self.state
         code = read_code(text, self._keys)
-        what = f"the code for {code.count} of {code.feature}, id {code.id},"
+        what = f"the code for {describe_code(code)}, id {code.id},"
         match code.status(state.pool, state.pool_day, state.pool_key):
             case CodeStatus.BAD_SIGNATURE:
                 raise LicenseError(

@@ -16,13 +16,13 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import LicenseCode, LicenseFile
 from licraft.core.state import PoolState
 from licraft.errors import LicenseError
-from licraft.licensing.codes import LIMITS_SINCE, find_limit_fields, vendor_of
+from licraft.licensing.codes import LIMITS_SINCE, find_newer_fields, vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_file import file_numbers, parse_license_file, write_license_file
 
 
 class UpgradeNeededError(LicenseError):
-    """A license code has limits that some servers of the pool could not enforce."""
+    """A license code has limits or a price that some servers of the pool could not enforce."""
 
 
 class FileComparison(IntEnum):
@@ -109,21 +109,25 @@ def append_license_code(
     return _build_license_file(named, installed.sequence + 1, [*rows, (code, number)])
 
 
-def reject_unsupported_limits(file: LicenseFile, state: PoolState) -> None:
-    """Raise `UpgradeNeededError` if the pool's state version cannot hold a limit in `file`.
+def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:
+    """Raise `UpgradeNeededError` if the pool's state version cannot hold a code in `file`.
 
-    The limit would be dropped from the replicated license, and so would not be enforced.
+    Its limit or price would be dropped from the replicated license, and so would not be enforced.
     """
     if state.version >= LIMITS_SINCE:
         return
     known = {code.code for code in state.license.codes}
     for code in file.codes:
-        if code.code not in known and (names := find_limit_fields(code)):
+        if code.code not in known and (names := find_newer_fields(code)):
             older = [s.name for s in list(state.servers.values()) if s.knows < LIMITS_SINCE]
+            what = (
+                f"has vendor limits ({', '.join(names)})"
+                if code.price is None
+                else f"is a price code ({code.feature} is paid with {code.price.paid_with})"
+            )
             raise UpgradeNeededError(
-                f"the code {code.id} has vendor limits ({', '.join(names)}) that older releases "
-                f"of licraft cannot enforce: first upgrade and start "
-                f"{', '.join(older) or 'all servers'}"
+                f"the code {code.id} {what} that older releases of licraft cannot enforce: first "
+                f"upgrade and start {', '.join(older) or 'all servers'}"
             )
 
 
