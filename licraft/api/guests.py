@@ -42,6 +42,7 @@ _ANONYMOUS_PARAMETERS = {
 _SEAT_EVENT_KINDS = {
     *(EventKind.GRANTED, EventKind.RETURNED, EventKind.EXPIRED, EventKind.REVOKED),
     *(EventKind.WAITING, EventKind.REFUSED, EventKind.DENIED, EventKind.OFFLINE),
+    EventKind.REPRICED,
 }
 _MAX_CHECKOUTS = 1000
 _ANONYMOUS_CLIENT = ClientInfo()
@@ -156,6 +157,7 @@ def _anonymize_checkouts(found: AuthorizationList) -> AuthorizationList:
             a.server,
             a.granted_at,
             a.last_heartbeat,
+            a.product,
         )
         for a in found.authorizations
     ]
@@ -192,6 +194,7 @@ def _anonymize_queue(found: QueueList) -> QueueList:
             w.since,
             reason=w.reason,
             ahead=w.ahead,
+            product=w.product,
         )
         for w in found.waiting
     ]
@@ -200,6 +203,9 @@ def _anonymize_queue(found: QueueList) -> QueueList:
 
 def _anonymize_dry_run(check: Check) -> Check:
     """Remove the holders from a dry-run result, and any reason that quotes a rule or a name."""
+    if check.alternatives:
+        quotes = [msgspec.structs.replace(each, detail="") for each in check.alternatives]
+        check = msgspec.structs.replace(check, alternatives=quotes)
     if check.granted or check.reason in (DenialCode.NOT_LICENSED, DenialCode.UNKNOWN_FEATURE):
         return msgspec.structs.replace(check, holders=[], say="")
     if check.reason == DenialCode.NO_SEATS:
@@ -240,4 +246,5 @@ def _anonymize_event(event: PoolEvent) -> PoolEvent | None:
         place=event.place,
         times=event.times,
         licensed=event.licensed,
+        product=event.product,
     )

@@ -395,6 +395,7 @@ _DESCRIPTIONS_BY_TYPE = {
         "With `feature`: the recent number of seconds per seat granted to the queue; null if "
         "too few were granted or the queue is stalled"
     ),
+    "QueueList.deadlocks": "The groups that wait for each other's units, one sentence per feature",
     "QueueList.held": "With `feature`: the durations of its last 50 checkouts, in seconds",
     "Credentials.tokens": "The access tokens that the server accepts",
     "Credentials.certificates": "The fingerprint of each certificate file, by configuration key",

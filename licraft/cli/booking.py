@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -201,7 +202,9 @@ def show(pool: PoolOptions) -> None:
     if pool.as_json:
         print_json(found)
     elif found:
-        print_table(_COLUMNS, found, ("HOST", "FROM"))
+        is_paid = any(each.paid for job in found for each in job.features)
+        columns = {name: get for name, get in _COLUMNS.items() if is_paid or name != "PAID"}
+        print_table(columns, found, ("HOST", "FROM"))
     else:
         print_message("nothing is booked")
 
@@ -245,9 +248,19 @@ def _format_utc_time(text: str) -> str:
     return f"{text[:10]} {text[11:16]} UTC"
 
 
+def _format_paid_units(job: BookingView) -> str | None:
+    """Format the units that a job's products cost, such as `units=46`."""
+    units: Counter[str] = Counter()
+    for each in job.features:
+        if each.paid:
+            units[each.paid.feature] += each.paid.count
+    return " ".join(f"{name}={count}" for name, count in units.items()) or None
+
+
 _COLUMNS: Columns[BookingView] = {
     "JOB": lambda job: job.id,
     "SEATS": lambda job: " ".join(f"{each.name}={each.count}" for each in job.features),
+    "PAID": _format_paid_units,
     "IN USE": lambda job: (
         " ".join(f"{each.name}={each.used}" for each in job.features)
         if job.state == "booked"

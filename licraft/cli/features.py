@@ -23,7 +23,7 @@ from licraft.cli.common.pool_summary import (
 )
 from licraft.cli.common.queue_messages import format_wait_reasons
 from licraft.cli.common.watch import watch_option
-from licraft.schema.features import AllocationView, FeatureList, FeatureView
+from licraft.schema.features import AllocationView, FeatureList, FeatureView, ProductView
 
 FEATURE_COLUMNS: Columns[FeatureView] = {
     "FEATURE": lambda seats: seats.feature,
@@ -52,6 +52,20 @@ ALLOCATION_COLUMNS: Columns[tuple[str, AllocationView]] = {
 }
 """The columns of the table that shows one feature's allocation on each server."""
 
+_PRODUCT_COLUMNS: Columns[ProductView] = {
+    "PRODUCT": lambda product: product.name,
+    "PAID WITH": lambda product: product.paid_with,
+    "PRICE": lambda product: product.price or None,
+    "IN USE": lambda product: product.in_use,
+    "UNITS": lambda product: product.units,
+    "CAP": lambda product: product.cap,
+    "LEVEL": lambda product: (
+        ",".join(product.level) + (" (adds up)" if product.add_up else "") or None
+    ),
+    "EXPIRES": lambda product: product.expires,
+    "STATUS": lambda product: product.status,
+}
+
 
 @click.command()
 @click.argument("feature", required=False)
@@ -77,7 +91,10 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     seats that are reserved or booked. WAITING counts requests in the whole pool; DENIED counts only
     those denied by the responding server.
 
-    With FEATURE, show that feature's seats on each server.
+    A second table lists any products that are paid with another feature's seats. Their UNITS are
+    part of that feature's seats IN USE.
+
+    With FEATURE, show that feature's seats on each server, or a product's prices.
 
     \b
     licraft features
@@ -97,7 +114,11 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     found = [
         seats
         for seats in everything
-        if (match is None or fnmatchcase(seats.feature, match))
+        if (
+            match is None
+            or fnmatchcase(seats.feature, match)
+            or any(fnmatchcase(product.name, match) for product in seats.products or ())
+        )
         and (
             not troubled
             or seats.warning
@@ -111,10 +132,17 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     print_features(
         FEATURE_COLUMNS, found, ("VERSION", "DENIED", "LICENSED", "WAITING", "FREE POOL")
     )
+    _print_products([product for seats in found for product in seats.products or ()])
     if not everything:
         print_message(f"no license is installed: {INSTALL_LICENSE_HINT}")
     elif len(found) < len(everything):
         print_message(f"{len(found)} of {len(everything)} features")
+
+
+def _print_products(products: Sequence[ProductView]) -> None:
+    if products:
+        click.echo()
+        print_table(_PRODUCT_COLUMNS, products, ("EXPIRES", "LEVEL", "CAP"))
 
 
 def _format_versions(seats: FeatureView) -> str:
@@ -156,6 +184,9 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
     if pool.as_json:
         print_json(seats)
         return
+    if seats.prices and not seats.servers:
+        _print_product_details(seats)
+        return
     numbers = {
         "reserved": seats.reserved,
         "booked": seats.booked,
@@ -188,3 +219,14 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
         click.echo(f"! {sanitize_for_terminal(seats.warning)}")
     click.echo()
     print_table(ALLOCATION_COLUMNS, seats.servers.items())
+    _print_products([*(seats.products or ()), *(seats.prices or ())])
+
+
+def _print_product_details(seats: FeatureView) -> None:
+    """Print the use and the prices of a product that has no seats of its own."""
+    click.echo(f"{'product':<10} {sanitize_for_terminal(seats.feature)}")
+    more = seats.deployed - seats.in_use
+    click.echo(f"{'seats':<10} {seats.in_use} in use; the unused units would pay for {more} more")
+    if seats.warning:
+        click.echo(f"! {sanitize_for_terminal(seats.warning)}")
+    _print_products(seats.prices or ())

@@ -6,6 +6,7 @@ import click
 
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, print_json, print_message, print_table
+from licraft.cli.common.products import add_product_column
 from licraft.cli.common.watch import watch_option
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView
 
@@ -24,13 +25,15 @@ _COLUMNS: Columns[AuthorizationView] = {
 
 
 @click.command()
-@click.option("--feature", metavar="FEATURE", help="Only checkouts of this feature.")
+@click.option("--feature", metavar="FEATURE", help="Only checkouts of this feature or product.")
 @click.option("--user", metavar="USER", help="Only checkouts of this user.")
 @click.option("--at", "server", metavar="SERVER", help="Only checkouts on this server.")
 @pool_options
 @watch_option
 def holders(pool: PoolOptions, feature: str | None, user: str | None, server: str | None) -> None:
     """List the current checkouts and who holds them.
+
+    If the seats are units that pay for a product, PRODUCT names it.
 
     \b
     licraft holders --feature cad
@@ -41,7 +44,8 @@ def holders(pool: PoolOptions, feature: str | None, user: str | None, server: st
     if pool.as_json:
         print_json(found)
     else:
-        print_table(_COLUMNS, found.authorizations, ("PID", "GRANTED", "APP", "HEARTBEAT"))
+        columns = add_product_column(_COLUMNS, found.authorizations)
+        print_table(columns, found.authorizations, ("PID", "GRANTED", "APP", "HEARTBEAT"))
     warn_if_incomplete(found)
 
 

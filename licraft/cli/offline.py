@@ -14,6 +14,7 @@ from licraft.cli.common.input_files import read_text
 from licraft.cli.common.options import PoolOptions, as_json_option, license_option, pool_options
 from licraft.cli.common.output import Columns, format_seats, print_json, print_message, print_table
 from licraft.cli.common.param_types import CountParam
+from licraft.cli.common.products import add_product_column
 from licraft.errors import LicraftError
 from licraft.util.clock import boottime
 from licraft.util.value_parsing import parse_duration
@@ -208,7 +209,7 @@ def show(pool: PoolOptions, whole_pool: bool) -> None:
         if pool.as_json:
             print_json(away)
         elif away:
-            print_table(_POOL_SEAT_COLUMNS, away, ("HOST",))
+            print_table(add_product_column(_POOL_SEAT_COLUMNS, away), away, ("HOST",))
         else:
             print_message("no machine has offline seats of this pool")
         return

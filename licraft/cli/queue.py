@@ -14,6 +14,7 @@ from licraft.cli.common.output import (
     print_table,
     wrap_to_terminal,
 )
+from licraft.cli.common.products import add_product_column
 from licraft.cli.common.queue_messages import format_typical_wait, format_wait_reason
 from licraft.cli.common.watch import watch_option
 from licraft.schema.queue import QueuedView, QueueList
@@ -62,12 +63,15 @@ def queue(pool: PoolOptions, feature: str | None, first: str | None) -> None:
     if pool.as_json:
         print_json(found)
         return
-    print_table(_COLUMNS, found.waiting, ("HOST", "SERVER", "PRIORITY"))
+    columns = add_product_column(_COLUMNS, found.waiting)
+    print_table(columns, found.waiting, ("HOST", "SERVER", "PRIORITY"))
     _print_queue_notes(found)
 
 
 def _print_queue_notes(found: QueueList) -> None:
-    """Print the typical waiting times, and warn if the table omits any requests."""
+    """Print any deadlocks and the typical waiting times, and warn if the table omits requests."""
+    for deadlock in found.deadlocks or ():
+        click.echo(wrap_to_terminal(f"! {deadlock}"))
     for feature, usual_s in sorted(found.usual.items()):
         click.echo(wrap_to_terminal(f"{feature}: {format_typical_wait(usual_s)}"))
     if rest := found.total - len(found.waiting):

@@ -52,10 +52,11 @@ def release(
         released = [
             each for seat in chosen if (each := _release_checkout(client, seat)) is not None
         ]
-        what = (
-            f"{format_seats(sum(each.count for each in chosen), feature)} on "
-            f"{_format_host(chosen[0])}"
+        seats = sum(
+            each.product.count if each.product and each.feature != feature else each.count
+            for each in chosen
         )
+        what = f"{format_seats(seats, feature)} on {_format_host(chosen[0])}"
         if not no_wait:
             _wait_until_seats_free(client, feature, released)
     later = ": free once the application there has been notified" if no_wait and released else ""

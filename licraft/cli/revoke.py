@@ -26,9 +26,19 @@ if TYPE_CHECKING:
 @click.option(
     "--user", metavar="USER", help=("Revoke all checkouts of this user, instead of one ID.")
 )
+@click.option(
+    "--feature", metavar="FEATURE", help="With --host or --user: only this feature or product."
+)
 @yes_option
 @pool_options
-def revoke(pool: PoolOptions, id: str | None, host: str | None, user: str | None, yes: bool) -> int:
+def revoke(
+    pool: PoolOptions,
+    id: str | None,
+    host: str | None,
+    user: str | None,
+    feature: str | None,
+    yes: bool,
+) -> int:
     """Revoke checkouts (administrator).
 
     `licraft holders` lists the IDs, hosts and users. If you give both --host and --user, a checkout
@@ -42,7 +52,10 @@ def revoke(pool: PoolOptions, id: str | None, host: str | None, user: str | None
     """
     if (id is None) is not bool(host or user):
         raise click.UsageError("give either a checkout ID, or --host or --user")
+    if feature and id is not None:
+        raise click.UsageError("--feature needs --host or --user instead of a checkout ID")
     whose = " on ".join(name for name in (user, host) if name)
+    whose = f"{feature} by {whose}" if feature else whose
     if whose and not yes:
         confirm_if_interactive(
             f"Revoke all checkouts of {whose}? Their applications will lose their seats."
@@ -54,7 +67,7 @@ def revoke(pool: PoolOptions, id: str | None, host: str | None, user: str | None
             return OK
         ids = list[str]()
         while True:
-            found = _find_candidate_checkouts(client, host, user)
+            found = _find_candidate_checkouts(client, host, user, feature)
             there = [
                 each.id
                 for each in found.authorizations
@@ -77,15 +90,15 @@ def revoke(pool: PoolOptions, id: str | None, host: str | None, user: str | None
 
 
 def _find_candidate_checkouts(
-    client: Client, host: str | None, user: str | None
+    client: Client, host: str | None, user: str | None, feature: str | None
 ) -> AuthorizationList:
     """Fetch the checkouts that may belong to a host or user.
 
     The server's search is not exact, so the caller must filter the result.
     """
     if not host:
-        return client.authorizations(user=user)
+        return client.authorizations(feature, user)
     try:
-        return client.authorizations(search=next(host_prefixes(host), host))
+        return client.authorizations(feature, search=next(host_prefixes(host), host))
     except InvalidRequest:
-        return client.authorizations()  # Version 0.1 servers do not support search.
+        return client.authorizations(feature)  # Version 0.1 servers do not support search.

@@ -23,11 +23,12 @@ from licraft.cli.common.output import (
     wrap_to_terminal,
 )
 from licraft.cli.common.param_types import CountParam
+from licraft.cli.common.products import add_product_column
 from licraft.cli.common.queue_messages import format_queue_position
 from licraft.errors import ClientError
-from licraft.schema.checkout_dry_run import Check
-from licraft.schema.checkouts import AuthorizationView, ClientInfo
-from licraft.schema.queue import QueuedView, QueuePosition
+from licraft.schema.checkout_dry_run import Check, Quote
+from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
+from licraft.schema.queue import QueuedView, QueueList, QueuePosition
 from licraft.util.user_host_matching import is_same_host, is_same_user
 
 if TYPE_CHECKING:
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
 
 _MAX_HOLDERS_SHOWN = 10
 _MAX_OWN_REQUESTS_SHOWN = 3
+_NO_QUEUE = QueueList([], 0, {}, [])
 
 _HOLDER_COLUMNS: Columns[AuthorizationView] = {
     "USER": lambda checkout: checkout.client.user,
@@ -44,6 +46,14 @@ _HOLDER_COLUMNS: Columns[AuthorizationView] = {
     "HELD FOR": lambda checkout: format_age(checkout.granted_at),
     "SILENT": lambda checkout: format_age(checkout.last_heartbeat),
     "ID": lambda checkout: checkout.id,
+}
+
+_QUOTE_COLUMNS: Columns[Quote] = {
+    "PAID WITH": lambda quote: quote.feature,
+    "PRICE": lambda quote: quote.price,
+    "TO PAY": lambda quote: quote.count,
+    "FREE": lambda quote: quote.unused,
+    "AVAILABLE": lambda quote: "yes" if quote.granted else f"no: {quote.detail or quote.reason}",
 }
 
 
@@ -74,6 +84,10 @@ def why(
     the time since an application's last heartbeat; a healthy application sends about three per
     minute. No seat is checked out.
 
+    For a product that is paid with units, this states the price. If there are several ways to pay,
+    they are listed in the order in which they are tried. TO PAY differs from PRICE if the checkout
+    would be leveled with the user's running programs.
+
     The exit status is 0 if a checkout would succeed, and 1 if not.
 
     \b
@@ -87,22 +101,25 @@ def why(
         check = client.check(
             feature, count, version, requester.user, requester.host, display, options
         )
-        queued = (
-            []
-            if pool.as_json or check.granted
-            else _fetch_own_queued_requests(client, feature, requester)
-        )
+        queue = _NO_QUEUE if pool.as_json or check.granted else _fetch_queue(client, feature)
         own = [] if user or pool.as_json else _find_releasable_seats(client, check)
     if pool.as_json:
         print_json(check)
         return OK if check.granted else DENIED
     click.echo(wrap_to_terminal(summarize_availability(check)))
-    if check.holders and check.count <= check.in_service:
+    if check.alternatives and (len(check.alternatives) > 1 or not check.granted):
         click.echo()
-        print_table(_HOLDER_COLUMNS, check.holders[:_MAX_HOLDERS_SHOWN])
+        print_table(_QUOTE_COLUMNS, check.alternatives)
+    needed = _needed_seats(check)
+    if check.holders and needed.count <= check.in_service:
+        click.echo()
+        holders = check.holders[:_MAX_HOLDERS_SHOWN]
+        print_table(add_product_column(_HOLDER_COLUMNS, holders), holders)
         if len(check.holders) > _MAX_HOLDERS_SHOWN:
-            click.echo(f"and more: `licraft holders --feature {shlex.quote(feature)}`")
+            click.echo(f"and more: `licraft holders --feature {shlex.quote(needed.feature)}`")
+    queued = [each for each in queue.waiting if is_same_user(each.client.user, requester.user)]
     steps = [
+        *(("Deadlock", text) for text in queue.deadlocks or ()),
         *map(_describe_queue_position, queued[:_MAX_OWN_REQUESTS_SHOWN]),
         *suggest_actions(check, requester, own),
     ]
@@ -113,15 +130,16 @@ def why(
     return OK if check.granted else DENIED
 
 
-def _fetch_own_queued_requests(
-    client: Client, feature: str, requester: ClientInfo
-) -> list[QueuedView]:
-    """Return the user's requests that are already waiting in the queue."""
+def _fetch_queue(client: Client, feature: str) -> QueueList:
     try:
-        waiting = client.queue(feature).waiting
+        return client.queue(feature)
     except ClientError:
-        return []  # Version 0.1 cannot list the queue, and the output is useful without it.
-    return [request for request in waiting if is_same_user(request.client.user, requester.user)]
+        return _NO_QUEUE  # Version 0.1 cannot list the queue, and the output is useful without it.
+
+
+def _needed_seats(check: Check) -> FeatureCount:
+    """Return the seats that the checkout would take: the units, if it is paid with some."""
+    return check.paid or FeatureCount(check.feature, check.count)
 
 
 def _describe_queue_position(request: QueuedView) -> tuple[str, str]:
@@ -140,7 +158,9 @@ def _find_releasable_seats(client: Client, check: Check) -> list[OwnSeat]:
     if check.reason not in ("no_seats", "limit_reached"):
         return []
     try:
-        own = client.own_seats(check.feature)
+        own = client.own_seats(
+            _needed_seats(check).feature if check.reason == "no_seats" else check.feature
+        )
     except ClientError:
         return []  # Older servers do not have this endpoint, and guests may not use it.
     here = socket.gethostname()
@@ -154,25 +174,38 @@ def summarize_availability(check: Check) -> str:
         if check.reuses == "shared":
             return f"Yes: the application would share {held} with one that is already running."
         return f"Yes: {held} {'is' if check.count == 1 else 'are'} still lingering for this user."
+    quote = next((each for each in check.alternatives or () if each.granted), None)
+    if quote is not None and check.paid:
+        return f"Yes: {_describe_price(check, quote)}."
     if check.granted:
-        are = "is" if check.unused == 1 else "are"
-        return f"Yes: {format_seats(check.unused, check.feature)} {are} free."
+        unused = check.unused if quote is None else quote.unused
+        are = "is" if unused == 1 else "are"
+        return f"Yes: {format_seats(unused, check.feature)} {are} free."
     if check.reason == "unknown_feature":
         return f"{check.detail[:1].upper()}{check.detail[1:]}."
-    if not check.summary:
+    if check.paid or not check.summary:
         return f"No: {check.detail}."
     asked = "No seat" if check.count == 1 else f"Not {check.count} seats"
     return f"{asked} of {check.feature}: {check.summary}."
+
+
+def _describe_price(check: Check, quote: Quote) -> str:
+    """Say what the seats would cost, and how many units are free."""
+    costs = "costs" if check.count == 1 else "cost"
+    text = f"{format_seats(check.count, check.feature)} {costs} {quote.count} {quote.feature}"
+    if quote.count != quote.price:
+        text += f" when leveled with this user's running programs ({quote.price} otherwise)"
+    return f"{text}, and {quote.unused} {'is' if quote.unused == 1 else 'are'} free"
 
 
 def suggest_actions(
     check: Check, requester: ClientInfo, releasable: Sequence[OwnSeat] = ()
 ) -> Iterator[tuple[str, str]]:
     """Yield (label, instruction) pairs that suggest what the user or an administrator can do."""
-    feature = shlex.quote(check.feature)
+    feature, needed = shlex.quote(check.feature), _needed_seats(check)
     match check.reason:
-        case "no_seats" if check.count > check.in_service:
-            yield "Request fewer", f"the pool has {format_seats(check.in_service)} in all"
+        case "no_seats" if needed.count > check.in_service:
+            yield "Request fewer", f"the pool has {_format_held(check, check.in_service)} in all"
             yield "Administrator", "add a license code: licraft license add-code CODE"
         case "no_seats":
             yield from _suggest_while_all_in_use(check, requester, feature, releasable)
@@ -190,24 +223,30 @@ def suggest_actions(
         case _ if check.help:
             yield "What would help", check.help
     if check.reason == "limit_reached":
-        yield from _suggest_releasing_own_seats(feature, releasable)
+        yield from _suggest_releasing_own_seats(releasable)
     if check.contact and not check.granted:
         yield "Contact", check.contact
 
 
-def _suggest_releasing_own_seats(
-    feature: str, releasable: Sequence[OwnSeat]
-) -> Iterator[tuple[str, str]]:
+def _format_held(check: Check, count: int) -> str:
+    """Format a number of the seats that the checkout competes for: `3 seats` or `25 units`."""
+    return f"{count} {check.paid.feature}" if check.paid else format_seats(count)
+
+
+def _suggest_releasing_own_seats(releasable: Sequence[OwnSeat]) -> Iterator[tuple[str, str]]:
     if releasable:
-        host = releasable[0].client.host
+        host, product = releasable[0].client.host, releasable[0].product
+        name = shlex.quote(product.feature if product else releasable[0].feature)
         which = f"--host {shlex.quote(host)}" if host else f"--id {releasable[0].checkout}"
-        yield "Release yours", f"licraft release {feature} {which}"
+        yield "Release yours", f"licraft release {name} {which}"
 
 
 def _suggest_while_all_in_use(
     check: Check, requester: ClientInfo, feature: str, releasable: Sequence[OwnSeat]
 ) -> Iterator[tuple[str, str]]:
     """Yield suggestions for a request that is denied because other checkouts hold the seats."""
+    needed = _needed_seats(check)
+    counted = shlex.quote(needed.feature)
     many = f" -n {check.count}" if check.count > 1 else ""
     yield "Wait for it", f"licraft exec {feature}{many} --wait 1h -- COMMAND"
     if check.place:
@@ -223,16 +262,17 @@ def _suggest_while_all_in_use(
             f"{holder.client.app or 'process'} {holder.client.pid} on {holder.client.host}"
             for holder in own[:3]
         )
-        yield "You already hold", f"{format_seats(sum(holder.count for holder in own))}: {places}"
-    yield from _suggest_releasing_own_seats(feature, releasable)
+        held = _format_held(check, sum(holder.count for holder in own))
+        yield "You already hold", f"{held}: {places}"
+    yield from _suggest_releasing_own_seats(releasable)
     others = [holder for holder in check.holders if holder not in own]
     if others:
         longest = others[0]
-        held = f"{format_seats(longest.count)} for {format_age(longest.granted_at)}"
+        held = f"{_format_held(check, longest.count)} for {format_age(longest.granted_at)}"
         yield "Ask a holder", f"{longest.client.user} on {longest.client.host} has had {held}"
-        yield "Send a note", f"licraft ask {feature} --note TEXT"
+        yield "Send a note", f"licraft ask {counted} --note TEXT"
     others_wait = check.waiting if check.ahead is None else check.ahead
-    if check.in_service - check.in_use >= check.count and not others_wait:
-        yield "Administrator", f"licraft features {feature} shows where the unused seats are"
+    if check.in_service - check.in_use >= needed.count and not others_wait:
+        yield "Administrator", f"licraft features {counted} shows where the unused seats are"
     elif check.holders:
         yield "Administrator", "licraft revoke ID frees seats immediately"

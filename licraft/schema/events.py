@@ -109,6 +109,10 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     change: AuditChange | None = None  # the audit record, without `before` and `after`
     product: FeatureCount | None = None  # what the seats pay for, if they are units
 
+    def is_about(self, feature: str) -> bool:
+        """Return whether `feature` is the event's feature or its product. "" matches any event."""
+        return feature in ("", self.feature, self.product and self.product.feature)
+
 
 class EventList(Struct):
     """Response of `GET /v1/denials`: the most recent denials in the whole pool, newest first."""

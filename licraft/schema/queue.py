@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from licraft.schema.checkouts import ClientInfo, FeatureCount
 
@@ -83,6 +83,9 @@ class QueueList(Struct):
     Two more fields are set when a single feature is requested. `pace` is the average time that the
     queue recently took to get one seat, and `held` lists the durations of recent checkouts. Both
     are in seconds.
+
+    `deadlocks` describes leveled groups that hold units and wait for each other's, if there are
+    any.
     """
 
     waiting: list[QueuedView]
@@ -91,3 +94,4 @@ class QueueList(Struct):
     silent: list[str]
     pace: float | None = None
     held: list[float] = []
+    deadlocks: list[str] | UnsetType = UNSET

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.fields import Name
 
 
@@ -30,6 +30,7 @@ class OwnSeat(Struct, frozen=True):
     client: ClientInfo
     refusal: str
     releasing: bool
+    product: FeatureCount | UnsetType = UNSET  # what the seats pay for, if they are units
 
 
 class OwnSeatList(Struct):

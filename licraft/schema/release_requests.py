@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 
 
 class AskRequest(Struct, forbid_unknown_fields=True):
@@ -27,6 +27,7 @@ class Ask(Struct, frozen=True):
     client: ClientInfo
     by: str
     note: str
+    product: FeatureCount | UnsetType = UNSET  # what the seats pay for, if they are units
 
 
 class AskList(Struct):

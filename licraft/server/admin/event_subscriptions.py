@@ -70,7 +70,7 @@ class EventFilter:
             return False
         return event.kind is EventKind.MISSED or (
             (not self.kinds or event.kind in self.kinds)
-            and self.feature in ("", event.feature)
+            and event.is_about(self.feature)
             and (
                 not self.user or matches_user(self.user, event.client.user if event.client else "")
             )

@@ -148,7 +148,7 @@ class DenialTracker:
         found = [
             event
             for event in reversed(self.recent)
-            if feature in ("", event.feature)
+            if event.is_about(feature)
             and (not user or matches_user(user, event.client.user if event.client else ""))
         ]
         return EventList(found)

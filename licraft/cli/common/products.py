@@ -1,0 +1,36 @@
+"""How commands show products and the units that they cost."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Protocol, TypeVar
+
+from msgspec import UnsetType
+
+from licraft.cli.common.output import Columns
+from licraft.schema.checkouts import FeatureCount
+
+
+class _Row(Protocol):
+    @property
+    def product(self) -> FeatureCount | UnsetType | None: ...
+
+
+_RowT = TypeVar("_RowT", bound=_Row)
+
+
+def format_product(product: FeatureCount | UnsetType | None) -> str | None:
+    """Format a product as `sim`, or as `solve=8` for several seats. Return None without one."""
+    if not product:
+        return None
+    return product.feature if product.count == 1 else f"{product.feature}={product.count}"
+
+
+def add_product_column(columns: Columns[_RowT], rows: Sequence[_RowT]) -> Columns[_RowT]:
+    """Return `columns` with PRODUCT after SEATS, if the seats of any row pay for a product."""
+    if not any(row.product for row in rows):
+        return columns
+    found = list(columns.items())
+    at = list(columns).index("SEATS") + 1
+    found.insert(at, ("PRODUCT", lambda row: format_product(row.product)))
+    return dict(found)
