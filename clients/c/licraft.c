@@ -48,8 +48,9 @@
 #define REQUEST_ID_SIZE (NONCE_SIZE + 12)
 #define SIGNATURE_SIZE 89
 #define TOKEN_SIZE 2049
-#define FEATURE_SIZE 513
+#define FEATURE_SIZE LICRAFT_FEATURE_SIZE
 #define MAX_FEATURES 100 /* per request */
+#define MAX_ALTERNATIVES 15
 #define REASONS_SIZE 400
 #define ERROR_SIZE 256
 #define API_PATH_SIZE 1600 /* has room for a percent-encoded client ID of 128 UTF-8 characters */
@@ -1087,6 +1088,12 @@ struct cleanup {
 /* LAPSED means that the seat expired and is being reacquired. A seat never returns to HELD. */
 enum seat_state { HELD, LAPSED, LOST, RETURNED };
 
+/* What a seat has cost. `feature` is empty unless the seat was paid with units of another one. */
+struct payment {
+    char feature[FEATURE_SIZE];
+    int32_t units;
+};
+
 /* One checkout, or a share of this machine's offline seats. */
 struct seat {
     struct client *client;
@@ -1114,6 +1121,7 @@ struct seat {
     char ask_id[ID_SIZE];
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
+    struct payment paid;
     /* The remaining members are used only with a vendor key. */
     double max_ttl;       /* the license code's limit for `ttl`; 0 for none */
     double max_offline_s; /* the license code's limit for offline checkouts */
@@ -1148,6 +1156,7 @@ struct claim {
     unsigned long long numbers[MAX_EVENTS];
     char *version, *required;   /* the requested version and options (see options.c), or NULL */
     char feature[FEATURE_SIZE]; /* the first requested feature */
+    char *other_features;       /* the rest, or the alternatives, as a JSON array; or NULL */
 };
 
 enum setting {
@@ -4690,6 +4699,13 @@ static void queue_event(struct claim *claim, int event) {
     cond_notify_all(&claim->client->changed);
 }
 
+/* Parse the `paid` member of a response or of an offline seat's file. */
+static void read_payment(struct payment *into, const char *object) {
+    const char *paid = json_member(object, "paid");
+    json_string(json_member(paid, "feature"), into->feature, sizeof into->feature);
+    into->units = (int32_t)clamp(0, json_number(json_member(paid, "count"), 0), 1e9);
+}
+
 /* Release an offline seat's lock files, so that other processes can use it. */
 static void unlock_seat(struct seat *seat) {
     for (long i = 0; seat->locks && i < seat->count; i++) unlock_file(seat->locks[i]);
@@ -4818,6 +4834,7 @@ static void forget_claim(struct claim *claim) {
     cond_notify_all(&claim->client->changed);
     free(claim->version);
     free(claim->required);
+    free(claim->other_features);
     free(claim);
 }
 
@@ -5330,6 +5347,66 @@ static void run_cleanups(struct session *session) {
 }
 
 
+/* ---- Queue positions. Callers hold the lock. ----
+   The pool lists a waiting request once for each queue that it stands in: for each of its features
+   or alternatives, and for each counted feature that could pay for it. */
+
+#define MAX_QUEUES 128 /* how many of a request's queues are considered */
+
+/* The client's requests for one feature, in the queue of the feature that would pay for it. */
+struct queue {
+    const char *asked, *counted; /* JSON strings */
+    int earlier; /* how many more entries belong to earlier claims; negative after the claim's */
+};
+
+static int is_requested(const struct claim *claim, const char *feature) {
+    char other[FEATURE_SIZE];
+    for (const char *one = json_first(claim->other_features); one; one = json_next(one))
+        if (json_string(one, other, sizeof other) && !strcmp(other, feature)) return 1;
+    return !strcmp(claim->feature, feature);
+}
+
+static int count_earlier_requests(const struct claim *claim, const char *feature) {
+    int count = 0;
+    for (const struct claim *prior = claim->next; prior; prior = prior->next)
+        count += !prior->seats && !prior->why.code && is_requested(prior, feature);
+    return count;
+}
+
+static int is_same_value(const char *one, const char *other) {
+    return !strncmp(one, other, (size_t)(skip_value(one, DEPTH) - one));
+}
+
+/* Update a claim's queue position from the list of this client's queued requests. In each queue,
+   the client's earlier claims come first. If `needs_all` is 0, any queue can serve the claim, so
+   its best position is reported. */
+static void update_queue_position(struct claim *claim, int needs_all, const char *waiting) {
+    struct queue queues[MAX_QUEUES], *end = queues;
+    char feature[FEATURE_SIZE];
+    int best = 0;
+    for (const char *one = json_first(waiting); one; one = json_next(one)) {
+        const char *counted = json_member(one, "feature"),
+                   *product = json_member(json_member(one, "product"), "feature"),
+                   *asked = product ? product : counted;
+        if (!counted || !json_string(asked, feature, sizeof feature) ||
+            !is_requested(claim, feature))
+            continue;
+        struct queue *queue = queues;
+        while (queue < end &&
+               !(is_same_value(queue->asked, asked) && is_same_value(queue->counted, counted)))
+            queue++;
+        if (queue == queues + MAX_QUEUES) continue;
+        if (queue == end)
+            *end++ = (struct queue){asked, counted, count_earlier_requests(claim, feature)};
+        if (queue->earlier-- != 0) continue;
+        int place = (int)clamp(0, json_number(json_member(one, "place"), 0), 1e9);
+        if (!best || (place && place < best)) best = place;
+        if (needs_all) break;
+    }
+    if (best && best != claim->place) claim->place = best, queue_event(claim, LICRAFT_QUEUED);
+}
+
+
 /* ---- Checkouts ---- */
 
 struct feature_count {
@@ -5341,6 +5418,7 @@ struct acquire_request {
     uintptr_t claim;
     struct feature_count wants[MAX_FEATURES];
     int features;
+    int alternatives; /* how many further entries of `wants` may be granted instead of the first */
     const char *version, *required, *booking;
     const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
     const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
@@ -5360,7 +5438,8 @@ struct acquire_request {
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
-    int was_queued; /* the current URL has kept the request waiting for a whole long poll */
+    int may_become_free; /* the latest response was a denial that waiting could overcome */
+    int was_queued;      /* the current URL has kept the request waiting for a whole long poll */
 };
 
 static const char *checkout_path(const struct acquire_request *acquire) {
@@ -5384,6 +5463,14 @@ static void add_newer_client_fields(struct text *body, const struct client *clie
             add_json(body, ",?:^", setting_names[i], client->given[i]);
 }
 
+/* Append a JSON array of the requested features or alternatives, except for the first. */
+static void add_others(struct text *text, const struct acquire_request *acquire) {
+    add(text, "[");
+    for (int i = 1; i < acquire->features + acquire->alternatives; i++)
+        add_json(text, i > 1 ? ",?" : "?", acquire->wants[i].feature);
+    add(text, "]");
+}
+
 /* Build the checkout request for one server. */
 static char *build_checkout_body(struct client *client, struct acquire_request *acquire,
                                  struct server *server, double wait_s) {
@@ -5400,6 +5487,7 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
         add_json(&body, "{'feature':?,'count':#", acquire->wants->feature,
                  (double)acquire->wants->count);
     }
+    if (acquire->alternatives) add_json(&body, ",'alternatives':"), add_others(&body, acquire);
     add_json(&body, ",'id':?,'wait':%", id, wait_s);
     if (acquire->version) add_json(&body, ",'version':?", acquire->version);
     if (acquire->required && !acquire->omits_options)
@@ -5465,6 +5553,7 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
     seat->idle_after = clamp(0, json_number(json_member(body, "idle_after"), 0), 1e9);
     json_string(json_member(body, "server"), seat->server, sizeof seat->server);
     read_license(seat, body);
+    read_payment(&seat->paid, body);
     format_request_id(acquire, seat->home, seat->request_id);
     if (seat->client->proves && verify_grant(acquire, seat, json_member(body, "proof"), &why))
         return set_error(&acquire->why, LICRAFT_NOT_PROVED,
@@ -5474,6 +5563,17 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
         return set_error(&acquire->why, LICRAFT_NOT_LICENSED,
                          "%s: the license does not have the option %s", seat->feature, missing);
     return LICRAFT_OK;
+}
+
+/* Return the alternative that a response grants. If it grants none of them, return the first
+   feature, so that `read_seat` accepts nothing else. */
+static const struct feature_count *find_granted(const struct acquire_request *acquire,
+                                                const char *granted) {
+    char feature[FEATURE_SIZE];
+    json_string(json_member(granted, "feature"), feature, sizeof feature);
+    for (int i = 1; i <= acquire->alternatives; i++)
+        if (!strcmp(feature, acquire->wants[i].feature)) return &acquire->wants[i];
+    return acquire->wants;
 }
 
 /* Sleep for `seconds`, or until the claim ends. */
@@ -5528,7 +5628,8 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
             break;
         }
         seat->client = client, seat->home = server, seat->sent_at = response->sent_at;
-        code = read_seat(acquire, &acquire->wants[count], granted, seat);
+        code = read_seat(acquire, count ? &acquire->wants[count] : find_granted(acquire, granted),
+                         granted, seat);
         if (!code && !seat->options)
             code = set_error(&acquire->why, LICRAFT_FAILED, "no memory for a seat");
         late |= clock_s() - seat->sent_at > seat->heartbeat;
@@ -5569,6 +5670,11 @@ static int is_options_rejection(const licraft_error *why) {
     return why->code == LICRAFT_INVALID && strstr(why->text, "`options`");
 }
 
+/* Return whether a server before state version 4 has rejected the `alternatives` field. */
+static int is_alternatives_rejection(const licraft_error *why) {
+    return why->code == LICRAFT_INVALID && strstr(why->text, "`alternatives`");
+}
+
 /* If an older server has rejected a field, omit it from now on. Returns whether to retry. */
 static int omit_rejected_fields(struct acquire_request *acquire) {
     if (!acquire->legacy && is_legacy_rejection(&acquire->why)) return acquire->legacy = 1;
@@ -5592,6 +5698,9 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
         classify_response(session->client, server, response, expected_member(path), &acquire->why);
     acquire->reachable = response->status || response->silent;
     acquire->silent |= response->silent;
+    const char *denial = json_member(response->body, "code");
+    acquire->may_become_free =
+        json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
     if (outcome == DONE) {
         /* 200 means that an earlier attempt got these seats, so their TTL may have begun then. */
         if (response->status == 200 && *unanswered_at > 0) response->sent_at = *unanswered_at;
@@ -5635,7 +5744,9 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
             acquire->was_queued = 1, was_broken = 0;
             continue;
         }
-        if (outcome == FINAL) acquire->unanswered_at[server->number] = 0;
+        /* An older server behind a load balancer cannot know what a newer one has granted. */
+        if (outcome == FINAL && !is_alternatives_rejection(&acquire->why))
+            acquire->unanswered_at[server->number] = 0;
         plan_repeat(walk, server, &response);
         return outcome;
     }
@@ -5668,26 +5779,6 @@ static enum outcome try_servers(struct session *session, struct acquire_request 
     return TRY_NEXT;
 }
 
-/* Update a claim's queue position from the list of this client's queued requests. The client's
-   earlier claims for the same feature come first in that list. */
-static void update_queue_position(struct claim *claim, const struct acquire_request *acquire,
-                                  const char *waiting) {
-    char feature[FEATURE_SIZE];
-    int before = 0;
-    for (struct claim *prior = claim->next; prior; prior = prior->next)
-        before += !prior->seats && !prior->why.code && !strcmp(prior->feature, claim->feature);
-    for (const char *one = json_first(waiting); one; one = json_next(one)) {
-        int ours = 0, place = (int)clamp(0, json_number(json_member(one, "place"), 0), 1e9);
-        json_string(json_member(one, "feature"), feature, sizeof feature);
-        for (int i = 0; i < acquire->features; i++)
-            ours |= !strcmp(feature, acquire->wants[i].feature);
-        if (!ours || before-- > 0) continue;
-        if (place && place != claim->place)
-            claim->place = place, queue_event(claim, LICRAFT_QUEUED);
-        return;
-    }
-}
-
 /* Periodically poll for the queue position, in parallel with the queued checkout request. */
 static void poll_queue_position(struct session *session, struct server *server) {
     struct acquire_request *acquire = session->with;
@@ -5697,7 +5788,7 @@ static void poll_queue_position(struct session *session, struct server *server) 
         struct claim *claim = live_claim(acquire->claim);
         if (claim)
             update_queue_position(
-                claim, acquire,
+                claim, acquire->features > 1,
                 json_member(json_validate(acquire->place.response.data), "waiting"));
         unlock();
         request_end(session, &acquire->place);
@@ -5765,6 +5856,73 @@ static int check_out(struct client *client, struct acquire_request *acquire) {
 }
 
 
+/* ---- Alternatives at a server that predates them: ask for each feature in turn ---- */
+
+#define TURN_S 10.0 /* how long to wait for one feature before trying all of them again */
+
+static int is_denial(int code) {
+    return code == LICRAFT_NO_SEATS || code == LICRAFT_UNKNOWN_FEATURE ||
+           code == LICRAFT_NOT_LICENSED || code == LICRAFT_DENIED;
+}
+
+/* Request only the alternative at `index`, as a new request that waits for up to `wait_s`. Returns
+   a result code, and sets `acquire->why` and `acquire->may_become_free`. */
+static int check_out_one(struct client *client, struct acquire_request *acquire, int index,
+                         double wait_s) {
+    struct acquire_request one = {0};
+    double now = clock_s();
+    one.claim = acquire->claim, one.wants[0] = acquire->wants[index], one.features = 1;
+    one.version = acquire->version, one.required = acquire->required;
+    one.booking = acquire->booking;
+    one.legacy = acquire->legacy, one.omits_options = acquire->omits_options;
+    /* The time that the request has already waited preserves its queue position. */
+    one.began = wait_s > 0 ? acquire->began : now;
+    one.wait_s = now - one.began + wait_s;
+    one.place_at = now + min_of(1, PLACE_S);
+    int code = check_out(client, &one);
+    acquire->legacy = one.legacy, acquire->omits_options = one.omits_options;
+    acquire->why = one.why, acquire->may_become_free = one.may_become_free;
+    return code;
+}
+
+/* Request each alternative without waiting. If none is granted, `acquire->why` has the most useful
+   error, and `awaited` is the first that is worth waiting for and not `hopeless`, or -1. */
+static int try_each_alternative(struct client *client, struct acquire_request *acquire,
+                                const char *hopeless, int *awaited) {
+    licraft_error best = {0};
+    int best_rank = 0;
+    *awaited = -1;
+    for (int i = 0; i <= acquire->alternatives; i++) {
+        int code = check_out_one(client, acquire, i, 0);
+        if (code == LICRAFT_UNAVAILABLE && *awaited < 0) *awaited = i;
+        if (!is_denial(code)) return code;
+        if (acquire->may_become_free && !hopeless[i] && *awaited < 0) *awaited = i;
+        int rank = acquire->may_become_free ? 3 : code != LICRAFT_UNKNOWN_FEATURE ? 2 : 1;
+        if (rank > best_rank) best = acquire->why, best_rank = rank;
+    }
+    return (acquire->why = best).code;
+}
+
+/* Like `check_out`, but also works if a server rejects the request's alternatives. */
+static int check_out_any(struct client *client, struct acquire_request *acquire) {
+    char hopeless[MAX_ALTERNATIVES + 1] = {0};
+    int code = check_out(client, acquire), awaited;
+    if (!code || !acquire->alternatives || !is_alternatives_rejection(&acquire->why)) return code;
+    for (;;) {
+        code = try_each_alternative(client, acquire, hopeless, &awaited);
+        double now = clock_s(), left_s = acquire->began + acquire->wait_s - now;
+        double turn_s = min_of(left_s, TURN_S);
+        if (!(is_denial(code) || code == LICRAFT_UNAVAILABLE) || awaited < 0 || left_s <= 0)
+            return code;
+        code = check_out_one(client, acquire, awaited, turn_s);
+        int is_early = clock_s() < now + turn_s / 2;
+        /* A server does not queue a request that it can never grant, such as a too large one. */
+        if (is_denial(code)) hopeless[awaited] = (char)is_early;
+        else if (code != LICRAFT_UNAVAILABLE || is_early || left_s <= TURN_S) return code;
+    }
+}
+
+
 /* ---- Proved seats whose license code has expired ----
    Current servers deliver a renewal code with heartbeats. Older ones send codes only with
    checkouts, so the client replaces its checkout to get a new proof. */
@@ -5803,6 +5961,7 @@ static void take_over_checkout(struct seat *seat, struct seat *fresh, int proved
     }
     strcpy(seat->id, fresh->id), strcpy(seat->token, fresh->token);
     strcpy(seat->request_id, fresh->request_id), strcpy(seat->server, fresh->server);
+    seat->paid = fresh->paid;
     seat->due_at = clock_s(); /* only a signed heartbeat extends the seat */
     if (!proved) return;
     char *options = seat->options;
@@ -6118,6 +6277,7 @@ struct saved_seat {
     char mark[48]; /* fingerprint of the source file; empty if this came from the pool */
     char *ticket, *signed_text; /* a JSON object, and a JSON string or NULL */
     int by_text;
+    struct payment paid;
     double asked_s;
     struct clock_reading moment;
     double read_at; /* `clock_s()` just before `moment` was read */
@@ -6255,6 +6415,7 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     saved->ticket = copy_value(json_member(file, "ticket"));
     saved->signed_text = copy_value(json_member(file, "signed"));
     saved->by_text = flag && *flag == 't';
+    read_payment(&saved->paid, file);
     saved->asked_s = json_number(json_member(file, "asked_s"), -1);
     saved->moment.seen_s = json_number(json_member(moment, "seen_s"), -1);
     saved->moment.steady_s = json_number(json_member(moment, "steady_s"), -1);
@@ -6373,6 +6534,9 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
              moment->ahead_s);
     if (saved->signed_text) add_json(&text, ",'signed':"), add(&text, saved->signed_text);
     if (saved->by_text) add_json(&text, ",'by_text':true");
+    if (*saved->paid.feature)
+        add_json(&text, ",'paid':{'feature':?,'count':#}", saved->paid.feature,
+                 (double)saved->paid.units);
     add_json(&text, ",'held':?}", saved->held);
     if (text.data && sha256_of(text.data, text.size, digest) && make_nonce(temporary + 1)) {
         to_hex(digest, 32, hash);
@@ -6479,6 +6643,7 @@ static int validate_saved(struct saved_seat *saved, struct seat *seat, const str
             "it has no license proof: check it out again with a long response code (--proof)");
     else if (verify_ticket(saved, seat, why)) return LICRAFT_NOT_PROVED;
     if (!seat->options) return set_error(why, LICRAFT_FAILED, "out of memory");
+    seat->paid = saved->paid;
     if (!json_equals(json_member(saved->ticket, "id"), saved->id) ||
         !is_for_feature(saved, seat->feature))
         return set_error(why, LICRAFT_DENIED, "its file is a copy of another seat's file");
@@ -6542,10 +6707,10 @@ static void build_renewal(const struct saved_seat *saved, const struct traits *t
 }
 
 /* Ask the pool to extend offline seats by their full duration, starting now. Returns the response's
-   `ticket`, which the caller frees, or NULL. If the pool has revoked the seats, they are marked as
-   returned on this machine. */
+   `ticket`, which the caller frees, or NULL, and sets `paid`. If the pool has revoked the seats,
+   they are marked as returned on this machine. */
 static char *request_renewal(struct session *session, const struct saved_seat *saved,
-                             const struct traits *traits) {
+                             const struct traits *traits, struct payment *paid) {
     struct client *client = session->client;
     struct text body = {0};
     struct server *server;
@@ -6561,6 +6726,7 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
         enum outcome outcome = classify_response(client, server, &response, "ticket", NULL);
         const char *code = json_member(response.body, "code");
         if (outcome == DONE) ticket = copy_value(json_member(response.body, "ticket"));
+        if (outcome == DONE) read_payment(paid, response.body);
         if (outcome == FINAL && json_equals(code, "removed")) mark_returned(client, saved->id);
         if (json_equals(code, "not_found")) outcome = TRY_NEXT; /* the server is in another pool */
         free(response.text);
@@ -6581,7 +6747,7 @@ static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct 
     begin_saved(&renewed, saved->id);
     if (session_open(&session, client)) {
         session.claim = claim;
-        renewed.signed_text = request_renewal(&session, saved, traits);
+        renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
     }
     session_close(&session);
     if (!read_ticket(&renewed, seat, traits, NULL)) write_confirmed(client, &renewed);
@@ -6665,25 +6831,48 @@ static struct seat *find_offline(struct client *client, const struct acquire_req
     return NULL;
 }
 
-/* Satisfy a claim from offline seats, either for all of its features or for none. */
-static int use_offline(struct client *client, const struct acquire_request *acquire,
-                       char *failures_text) {
+/* Return offline seats for all features of a request, or for the first of its alternatives that has
+   any, or NULL. `choice` is set to the index of that alternative. */
+static struct seat *find_all_offline(struct client *client, const struct acquire_request *acquire,
+                                     int *choice, char *failures_text) {
     struct text names = {0};
     struct traits traits = {0};
     struct seat *seats = NULL, **last = &seats;
     int found = 0;
     if (client->directory) list_directory(client->directory, &names);
-    while (names.data && found < acquire->features &&
-           (*last = find_offline(client, acquire, &acquire->wants[found], &names, &traits,
-                                 failures_text)))
-        found++, last = &(*last)->sibling;
+    for (*choice = 0; names.data && found < acquire->features;) {
+        const struct feature_count *want = &acquire->wants[found + *choice];
+        if ((*last = find_offline(client, acquire, want, &names, &traits, failures_text)))
+            found++, last = &(*last)->sibling;
+        else if (++*choice > acquire->alternatives) break;
+    }
     free(names.data);
+    if (found == acquire->features) return seats;
     lock();
-    struct claim *claim = found == acquire->features ? live_claim(acquire->claim) : NULL;
+    free_seats(seats);
+    unlock();
+    return NULL;
+}
+
+enum source { NO_SOURCE, FROM_OFFLINE, FROM_POOL };
+
+/* Satisfy a claim if this machine has offline seats for it. If they are only for an alternative,
+   first ask the pool for the preferred features, without waiting. */
+static enum source use_offline(struct client *client, struct acquire_request *acquire,
+                               char *failures_text) {
+    int choice, is_from_pool = 0;
+    struct seat *seats = find_all_offline(client, acquire, &choice, failures_text);
+    if (!seats) return NO_SOURCE;
+    if (choice) {
+        acquire->alternatives = choice - 1, acquire->wait_s = 0;
+        is_from_pool = !check_out_any(client, acquire);
+    }
+    lock();
+    struct claim *claim = is_from_pool ? NULL : live_claim(acquire->claim);
     if (claim) add_seats(claim, seats);
     else free_seats(seats);
     unlock();
-    return claim != NULL;
+    return is_from_pool ? FROM_POOL : FROM_OFFLINE;
 }
 
 /* Save the current time in a seat's file, and renew the seat if it is due. `copy` holds the seat's
@@ -6751,13 +6940,15 @@ struct job {
     struct thread thread;
     struct acquire_request acquire;
     const char *lapse; /* why the seat is being reacquired; NULL for an initial request */
-    char *names, *version, *required; /* `acquire` points into these strings and into `token` */
+    /* `acquire` points into the remaining members. */
+    char *names, *alternatives, *version, *required;
     char token[TOKEN_SIZE];
 };
 
 static void free_job(struct job *job) {
     if (!job) return;
     free(job->names);
+    free(job->alternatives);
     free(job->version);
     free(job->required);
     free(job);
@@ -6783,8 +6974,9 @@ static void run_job(void *it) {
     struct client *client = job->client;
     struct acquire_request *acquire = &job->acquire;
     char failures_text[REASONS_SIZE] = "", reason[1000];
-    int offline = !job->lapse && !acquire->booking && use_offline(client, acquire, failures_text);
-    int code = offline ? LICRAFT_OK : check_out(client, acquire);
+    enum source source =
+        job->lapse || acquire->booking ? NO_SOURCE : use_offline(client, acquire, failures_text);
+    int code = source == NO_SOURCE ? check_out_any(client, acquire) : LICRAFT_OK;
     lock();
     struct claim *claim = live_claim(acquire->claim);
     if (claim) claim->asking = 0;
@@ -6801,7 +6993,7 @@ static void run_job(void *it) {
         end_claim(claim);
     }
     unlock();
-    if (offline) maintain_offline_seats(client, acquire->claim);
+    if (source == FROM_OFFLINE) maintain_offline_seats(client, acquire->claim);
     lock();
     job->thread.runs = 0;
     unlock_and_release(client);
@@ -6884,6 +7076,37 @@ static int parse_features(struct job *job, long count, licraft_error *error) {
     }
     return acquire->features ? LICRAFT_OK
                              : set_error(error, LICRAFT_INVALID, "no feature was specified");
+}
+
+/* Parse a list such as `lite,basic`, after `parse_features`. Returns a result code and sets
+   `error`. */
+static int parse_alternatives(struct job *job, const char *list, licraft_error *error) {
+    struct acquire_request *acquire = &job->acquire;
+    if (!list) return LICRAFT_OK;
+    if (!(job->alternatives = copy_string(list)))
+        return set_error(error, LICRAFT_FAILED, "no memory for a request");
+    for (char *at = job->alternatives; *(at += strspn(at, ", \t\r\n"));) {
+        char *name = at, *end = at + strcspn(at, ",");
+        at = *end ? end + 1 : end;
+        while (strchr(" \t\r\n", end[-1])) end--;
+        *end = 0;
+        if (acquire->features > 1)
+            return set_error(error, LICRAFT_INVALID,
+                             "a request for several features cannot have alternatives");
+        if (strchr(name, '='))
+            return set_error(error, LICRAFT_INVALID,
+                             "%.128s: an alternative cannot have its own count", name);
+        int is_repeated = 0;
+        for (int i = 0; i <= acquire->alternatives; i++)
+            is_repeated |= !strcmp(name, acquire->wants[i].feature);
+        if (is_repeated) continue;
+        if (acquire->alternatives == MAX_ALTERNATIVES)
+            return set_error(error, LICRAFT_INVALID, "more than %d alternatives were requested",
+                             MAX_ALTERNATIVES);
+        acquire->wants[++acquire->alternatives] =
+            (struct feature_count){name, acquire->wants->count};
+    }
+    return LICRAFT_OK;
 }
 
 
@@ -7524,19 +7747,23 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
 }
 
 /* Start the background job for a new claim, or fail the claim. */
-static void begin_claim(struct claim *claim, const char *features, long count, const char *version,
-                        const char *options, double wait_s) {
+static void begin_claim(struct claim *claim, const char *features, const char *alternatives,
+                        long count, const char *version, const char *options, double wait_s) {
+    struct text others = {0};
     claim->why = claim->client->failure;
     if (!claim->why.code) parse_required_options(options, &claim->required, &claim->why);
     if (version) claim->version = copy_string(version);
     struct job *job = version && !claim->version ? NULL : new_job(claim, features, wait_s);
-    if (claim->why.code || (job && parse_features(job, count, &claim->why))) {
+    if (claim->why.code || (job && (parse_features(job, count, &claim->why) ||
+                                    parse_alternatives(job, alternatives, &claim->why)))) {
         free_job(job);
         end_claim(claim);
         return;
     }
     if (job) {
         snprintf(claim->feature, sizeof claim->feature, "%s", job->acquire.wants->feature);
+        add_others(&others, &job->acquire);
+        claim->other_features = others.data;
         job->acquire.place_at = job->acquire.began + min_of(1, PLACE_S);
     }
     start_job(claim, job);
@@ -7550,6 +7777,12 @@ licraft_seat *licraft_request(licraft_client *handle, const char *features, int3
 licraft_seat *licraft_request_with(licraft_client *handle, const char *features, int32_t count,
                                    const char *version, const char *options, int64_t wait_ms,
                                    uint64_t tag) {
+    return licraft_request_any(handle, features, NULL, count, version, options, wait_ms, tag);
+}
+
+licraft_seat *licraft_request_any(licraft_client *handle, const char *features,
+                                  const char *alternatives, int32_t count, const char *version,
+                                  const char *options, int64_t wait_ms, uint64_t tag) {
     struct client *client = retain_client(handle);
     if (!client) return NULL;
     lock();
@@ -7558,7 +7791,7 @@ licraft_seat *licraft_request_with(licraft_client *handle, const char *features,
     licraft_seat *seat = claim ? (licraft_seat *)claim->handle : NULL;
     if (claim) {
         claim->tag = tag;
-        begin_claim(claim, features ? features : "", count, version, options,
+        begin_claim(claim, features ? features : "", alternatives, count, version, options,
                     timeout_seconds(wait_ms));
     }
     unlock_and_release(client);
@@ -7676,6 +7909,7 @@ static const char *seat_property(const struct seat *seat, const char *name, char
                                                                                        : NULL;
     }
     const char *text = !strcmp(name, "id")           ? seat->id
+                       : !strcmp(name, "feature")    ? seat->feature
                        : !strcmp(name, "version")    ? seat->version
                        : !strcmp(name, "expires")    ? seat->expires
                        : !strcmp(name, "until")      ? seat->until
@@ -7684,20 +7918,35 @@ static const char *seat_property(const struct seat *seat, const char *name, char
     return *text ? text : NULL;
 }
 
-int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name, char *into,
-                     int32_t size) {
-    char *made = NULL;
-    lock();
-    struct seat *seat = find_seat(find_claim((uintptr_t)handle), feature);
-    const char *text = seat && name ? seat_property(seat, name, &made) : NULL;
+/* Copy as much of `text`, which may be NULL, as fits into the application's buffer. Returns its
+   length, or -1. */
+static int32_t copy_text(const char *text, char *into, int32_t size) {
     int32_t length = text ? (int32_t)strlen(text) : -1, fits = length < size ? length
                                                                : size > 0    ? size - 1
                                                                              : 0;
     while (fits > 0 && (text[fits] & 0xc0) == 0x80) fits--; /* do not split a UTF-8 character */
     if (into && size > 0) snprintf(into, (size_t)size, "%.*s", (int)fits, text ? text : "");
+    return length;
+}
+
+int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name, char *into,
+                     int32_t size) {
+    char *made = NULL;
+    lock();
+    struct seat *seat = find_seat(find_claim((uintptr_t)handle), feature);
+    int32_t length = copy_text(seat && name ? seat_property(seat, name, &made) : NULL, into, size);
     unlock();
     free(made);
     return length;
+}
+
+int32_t licraft_paid(licraft_seat *handle, const char *feature, char *into, int32_t size) {
+    lock();
+    struct seat *seat = find_seat(find_claim((uintptr_t)handle), feature);
+    int is_paid = copy_text(seat ? seat->paid.feature : NULL, into, size) > 0;
+    int32_t units = is_paid ? seat->paid.units : -1;
+    unlock();
+    return units;
 }
 
 int64_t licraft_idle(licraft_seat *handle, int32_t idle) {
@@ -7796,6 +8045,7 @@ struct offline_call {
     char *reply;     /* a JSON value from the response, or NULL */
     char denial[32]; /* the server's error code, or empty */
     int unknown;     /* it failed, but the pool may have executed it */
+    struct payment paid;
 };
 
 /* Send a request to one server, and record the outcome in `call`. */
@@ -7815,6 +8065,7 @@ static enum outcome ask_server(struct offline_call *call, struct server_walk *wa
     if (outcome == DONE) {
         call->server = server, call->unknown = 0;
         call->reply = member ? copy_value(json_member(response.body, member)) : NULL;
+        read_payment(&call->paid, response.body);
     }
     free(response.text);
     return outcome;
@@ -8091,7 +8342,7 @@ static int save_granted(struct offline_call *call, struct offline_order *order,
                         struct saved_seat *fresh) {
     struct seat *seat = &order->seat;
     licraft_error why;
-    fresh->signed_text = copy_value(call->reply);
+    fresh->signed_text = copy_value(call->reply), fresh->paid = call->paid;
     int code = read_ticket(fresh, seat, &call->traits, &why);
     if (code == LICRAFT_NOT_PROVED && !json_member(fresh->ticket, "code"))
         set_error(&why, code, "it has no license proof: " NO_PROOF_CAUSES);

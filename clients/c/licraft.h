@@ -61,7 +61,10 @@ typedef struct licraft_seat licraft_seat;
 
 /* The API version of this header, which increases with every addition. licraft_version() returns
    the API version of the loaded library. */
-#define LICRAFT_VERSION 5
+#define LICRAFT_VERSION 6
+
+/* The size of a buffer that has room for any feature name. */
+#define LICRAFT_FEATURE_SIZE 513
 
 /* Event types. Later versions may add more, so ignore any that you do not recognize. */
 enum {
@@ -149,6 +152,16 @@ LICRAFT_API licraft_seat *licraft_request_with(licraft_client *client, const cha
                                                int32_t count, const char *version,
                                                const char *options, int64_t wait_ms, uint64_t tag);
 
+/* Like licraft_request_with, but get the first of several features that is available: `feature`, or
+   else one of `alternatives`, a comma-separated list of up to 15 features in order of preference.
+   `count`, `version` and `options` apply to whichever is granted, and licraft_text returns its name
+   as "feature". A request that waits gets the first that becomes free. If `alternatives` is NULL or
+   empty, this is licraft_request_with. Added in API version 6. */
+LICRAFT_API licraft_seat *licraft_request_any(licraft_client *client, const char *feature,
+                                              const char *alternatives, int32_t count,
+                                              const char *version, const char *options,
+                                              int64_t wait_ms, uint64_t tag);
+
 /* Return 1 if the seat is valid and the application may keep working, otherwise 0. This blocks, for
    up to `wait_ms`, only while the outcome is undecided: during the initial request, and while the
    seat is being reacquired after the machine was suspended.
@@ -172,6 +185,7 @@ LICRAFT_API void licraft_wake(licraft_client *client);
    selects one feature of a multi-feature request, or is NULL. `name` is one of:
 
        id           The checkout ID that administrators see.
+       feature      The feature that was granted. Added in API version 6.
        version      The newest version that the license covers.
        expires      The license's last valid day, such as 2027-12-31. Without `vendor_key`, it is
                     available only during the license's last 30 days.
@@ -186,6 +200,14 @@ LICRAFT_API void licraft_wake(licraft_client *client);
    licraft_checkout. */
 LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const char *name,
                                  char *into, int32_t size);
+
+/* Return how many units a granted seat has cost, which may be 0, and copy the name of the counted
+   feature into `into` as licraft_text does. Returns -1 and an empty name if the seat was not paid
+   with another feature. `feature` is as in licraft_text, and `into` may be NULL. A leveled seat
+   costs the units that it added to its group, and an offline seat those of its whole checkout.
+   License proofs do not cover these values, so use them only for display. This also works for seats
+   from licraft_checkout. Added in API version 6. */
+LICRAFT_API int32_t licraft_paid(licraft_seat *seat, const char *feature, char *into, int32_t size);
 
 /* Mark a seat as idle (1) or as in use again (0). Returns the number of milliseconds until the pool
    reclaims the idle seat, or -1 if it will not. A LICRAFT_WARNING event comes first. */

@@ -42,7 +42,7 @@ class EventDriver:
             stderr=subprocess.PIPE,
             encoding="utf-8",
         )
-        assert self.process.stdout.readline() == "5 696\n"
+        assert self.process.stdout.readline() == "6 696\n"
 
     def do(self, *words: object) -> str:
         self.process.stdin.write("\t".join(str(word) for word in words if word is not None) + "\n")
@@ -61,6 +61,17 @@ class EventDriver:
             assert self.do("request", seat, features, count, wait_ms, version) == "1"
         else:
             assert self.do("with", seat, features, count, wait_ms, version or "", options) == "1"
+
+    def request_any(self, feature, alternatives, seat=0, count=1, wait_ms=0, options=None):
+        assert self.do("any", seat, feature, count, wait_ms, alternatives, options) == "1"
+
+    def take_any(self, feature, alternatives, seat=0, **more) -> Report:
+        self.request_any(feature, alternatives, seat, **more)
+        return self.held(seat)
+
+    def paid(self, feature=None, seat=0) -> tuple[str, int] | None:
+        units, name = self.do("paid", seat, feature).split("\t")
+        return None if (units, name) == ("-1", "") else (name, int(units))
 
     def take_offline(self, feature="cad", count=1, seconds=0, version="", options=None) -> Report:
         return self.report("offline", 0, feature, count, seconds, version, options)

@@ -48,8 +48,9 @@
 #define REQUEST_ID_SIZE (NONCE_SIZE + 12)
 #define SIGNATURE_SIZE 89
 #define TOKEN_SIZE 2049
-#define FEATURE_SIZE 513
+#define FEATURE_SIZE LICRAFT_FEATURE_SIZE
 #define MAX_FEATURES 100 /* per request */
+#define MAX_ALTERNATIVES 15
 #define REASONS_SIZE 400
 #define ERROR_SIZE 256
 #define API_PATH_SIZE 1600 /* has room for a percent-encoded client ID of 128 UTF-8 characters */
@@ -158,7 +159,11 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 
 #include "cleanups.c"
 
+#include "queue_position.c"
+
 #include "checkouts.c"
+
+#include "alternatives.c"
 
 #include "license_expiry.c"
 

@@ -9,6 +9,7 @@ struct acquire_request {
     uintptr_t claim;
     struct feature_count wants[MAX_FEATURES];
     int features;
+    int alternatives; /* how many further entries of `wants` may be granted instead of the first */
     const char *version, *required, *booking;
     const char *instead_of;  /* the token of the expired seat being replaced, or NULL */
     const char *repeated_id; /* the ID of an earlier request to send instead of `id`, or NULL */
@@ -28,7 +29,8 @@ struct acquire_request {
     licraft_error why;
     char reasons[REASONS_SIZE]; /* the errors from all servers that failed */
     int unproved, silent, reachable;
-    int was_queued; /* the current URL has kept the request waiting for a whole long poll */
+    int may_become_free; /* the latest response was a denial that waiting could overcome */
+    int was_queued;      /* the current URL has kept the request waiting for a whole long poll */
 };
 
 static const char *checkout_path(const struct acquire_request *acquire) {
@@ -52,6 +54,14 @@ static void add_newer_client_fields(struct text *body, const struct client *clie
             add_json(body, ",?:^", setting_names[i], client->given[i]);
 }
 
+/* Append a JSON array of the requested features or alternatives, except for the first. */
+static void add_others(struct text *text, const struct acquire_request *acquire) {
+    add(text, "[");
+    for (int i = 1; i < acquire->features + acquire->alternatives; i++)
+        add_json(text, i > 1 ? ",?" : "?", acquire->wants[i].feature);
+    add(text, "]");
+}
+
 /* Build the checkout request for one server. */
 static char *build_checkout_body(struct client *client, struct acquire_request *acquire,
                                  struct server *server, double wait_s) {
@@ -68,6 +78,7 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
         add_json(&body, "{'feature':?,'count':#", acquire->wants->feature,
                  (double)acquire->wants->count);
     }
+    if (acquire->alternatives) add_json(&body, ",'alternatives':"), add_others(&body, acquire);
     add_json(&body, ",'id':?,'wait':%", id, wait_s);
     if (acquire->version) add_json(&body, ",'version':?", acquire->version);
     if (acquire->required && !acquire->omits_options)
@@ -133,6 +144,7 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
     seat->idle_after = clamp(0, json_number(json_member(body, "idle_after"), 0), 1e9);
     json_string(json_member(body, "server"), seat->server, sizeof seat->server);
     read_license(seat, body);
+    read_payment(&seat->paid, body);
     format_request_id(acquire, seat->home, seat->request_id);
     if (seat->client->proves && verify_grant(acquire, seat, json_member(body, "proof"), &why))
         return set_error(&acquire->why, LICRAFT_NOT_PROVED,
@@ -142,6 +154,17 @@ static int read_seat(struct acquire_request *acquire, const struct feature_count
         return set_error(&acquire->why, LICRAFT_NOT_LICENSED,
                          "%s: the license does not have the option %s", seat->feature, missing);
     return LICRAFT_OK;
+}
+
+/* Return the alternative that a response grants. If it grants none of them, return the first
+   feature, so that `read_seat` accepts nothing else. */
+static const struct feature_count *find_granted(const struct acquire_request *acquire,
+                                                const char *granted) {
+    char feature[FEATURE_SIZE];
+    json_string(json_member(granted, "feature"), feature, sizeof feature);
+    for (int i = 1; i <= acquire->alternatives; i++)
+        if (!strcmp(feature, acquire->wants[i].feature)) return &acquire->wants[i];
+    return acquire->wants;
 }
 
 /* Sleep for `seconds`, or until the claim ends. */
@@ -196,7 +219,8 @@ static enum outcome accept_grant(struct session *session, struct acquire_request
             break;
         }
         seat->client = client, seat->home = server, seat->sent_at = response->sent_at;
-        code = read_seat(acquire, &acquire->wants[count], granted, seat);
+        code = read_seat(acquire, count ? &acquire->wants[count] : find_granted(acquire, granted),
+                         granted, seat);
         if (!code && !seat->options)
             code = set_error(&acquire->why, LICRAFT_FAILED, "no memory for a seat");
         late |= clock_s() - seat->sent_at > seat->heartbeat;
@@ -237,6 +261,11 @@ static int is_options_rejection(const licraft_error *why) {
     return why->code == LICRAFT_INVALID && strstr(why->text, "`options`");
 }
 
+/* Return whether a server before state version 4 has rejected the `alternatives` field. */
+static int is_alternatives_rejection(const licraft_error *why) {
+    return why->code == LICRAFT_INVALID && strstr(why->text, "`alternatives`");
+}
+
 /* If an older server has rejected a field, omit it from now on. Returns whether to retry. */
 static int omit_rejected_fields(struct acquire_request *acquire) {
     if (!acquire->legacy && is_legacy_rejection(&acquire->why)) return acquire->legacy = 1;
@@ -260,6 +289,9 @@ static enum outcome send_checkout(struct session *session, struct acquire_reques
         classify_response(session->client, server, response, expected_member(path), &acquire->why);
     acquire->reachable = response->status || response->silent;
     acquire->silent |= response->silent;
+    const char *denial = json_member(response->body, "code");
+    acquire->may_become_free =
+        json_equals(denial, "no_seats") || json_equals(denial, "limit_reached");
     if (outcome == DONE) {
         /* 200 means that an earlier attempt got these seats, so their TTL may have begun then. */
         if (response->status == 200 && *unanswered_at > 0) response->sent_at = *unanswered_at;
@@ -303,7 +335,9 @@ static enum outcome request_seats(struct session *session, struct acquire_reques
             acquire->was_queued = 1, was_broken = 0;
             continue;
         }
-        if (outcome == FINAL) acquire->unanswered_at[server->number] = 0;
+        /* An older server behind a load balancer cannot know what a newer one has granted. */
+        if (outcome == FINAL && !is_alternatives_rejection(&acquire->why))
+            acquire->unanswered_at[server->number] = 0;
         plan_repeat(walk, server, &response);
         return outcome;
     }
@@ -336,26 +370,6 @@ static enum outcome try_servers(struct session *session, struct acquire_request 
     return TRY_NEXT;
 }
 
-/* Update a claim's queue position from the list of this client's queued requests. The client's
-   earlier claims for the same feature come first in that list. */
-static void update_queue_position(struct claim *claim, const struct acquire_request *acquire,
-                                  const char *waiting) {
-    char feature[FEATURE_SIZE];
-    int before = 0;
-    for (struct claim *prior = claim->next; prior; prior = prior->next)
-        before += !prior->seats && !prior->why.code && !strcmp(prior->feature, claim->feature);
-    for (const char *one = json_first(waiting); one; one = json_next(one)) {
-        int ours = 0, place = (int)clamp(0, json_number(json_member(one, "place"), 0), 1e9);
-        json_string(json_member(one, "feature"), feature, sizeof feature);
-        for (int i = 0; i < acquire->features; i++)
-            ours |= !strcmp(feature, acquire->wants[i].feature);
-        if (!ours || before-- > 0) continue;
-        if (place && place != claim->place)
-            claim->place = place, queue_event(claim, LICRAFT_QUEUED);
-        return;
-    }
-}
-
 /* Periodically poll for the queue position, in parallel with the queued checkout request. */
 static void poll_queue_position(struct session *session, struct server *server) {
     struct acquire_request *acquire = session->with;
@@ -365,7 +379,7 @@ static void poll_queue_position(struct session *session, struct server *server) 
         struct claim *claim = live_claim(acquire->claim);
         if (claim)
             update_queue_position(
-                claim, acquire,
+                claim, acquire->features > 1,
                 json_member(json_validate(acquire->place.response.data), "waiting"));
         unlock();
         request_end(session, &acquire->place);

@@ -44,19 +44,23 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
 }
 
 /* Start the background job for a new claim, or fail the claim. */
-static void begin_claim(struct claim *claim, const char *features, long count, const char *version,
-                        const char *options, double wait_s) {
+static void begin_claim(struct claim *claim, const char *features, const char *alternatives,
+                        long count, const char *version, const char *options, double wait_s) {
+    struct text others = {0};
     claim->why = claim->client->failure;
     if (!claim->why.code) parse_required_options(options, &claim->required, &claim->why);
     if (version) claim->version = copy_string(version);
     struct job *job = version && !claim->version ? NULL : new_job(claim, features, wait_s);
-    if (claim->why.code || (job && parse_features(job, count, &claim->why))) {
+    if (claim->why.code || (job && (parse_features(job, count, &claim->why) ||
+                                    parse_alternatives(job, alternatives, &claim->why)))) {
         free_job(job);
         end_claim(claim);
         return;
     }
     if (job) {
         snprintf(claim->feature, sizeof claim->feature, "%s", job->acquire.wants->feature);
+        add_others(&others, &job->acquire);
+        claim->other_features = others.data;
         job->acquire.place_at = job->acquire.began + min_of(1, PLACE_S);
     }
     start_job(claim, job);
@@ -70,6 +74,12 @@ licraft_seat *licraft_request(licraft_client *handle, const char *features, int3
 licraft_seat *licraft_request_with(licraft_client *handle, const char *features, int32_t count,
                                    const char *version, const char *options, int64_t wait_ms,
                                    uint64_t tag) {
+    return licraft_request_any(handle, features, NULL, count, version, options, wait_ms, tag);
+}
+
+licraft_seat *licraft_request_any(licraft_client *handle, const char *features,
+                                  const char *alternatives, int32_t count, const char *version,
+                                  const char *options, int64_t wait_ms, uint64_t tag) {
     struct client *client = retain_client(handle);
     if (!client) return NULL;
     lock();
@@ -78,7 +88,7 @@ licraft_seat *licraft_request_with(licraft_client *handle, const char *features,
     licraft_seat *seat = claim ? (licraft_seat *)claim->handle : NULL;
     if (claim) {
         claim->tag = tag;
-        begin_claim(claim, features ? features : "", count, version, options,
+        begin_claim(claim, features ? features : "", alternatives, count, version, options,
                     timeout_seconds(wait_ms));
     }
     unlock_and_release(client);
@@ -196,6 +206,7 @@ static const char *seat_property(const struct seat *seat, const char *name, char
                                                                                        : NULL;
     }
     const char *text = !strcmp(name, "id")           ? seat->id
+                       : !strcmp(name, "feature")    ? seat->feature
                        : !strcmp(name, "version")    ? seat->version
                        : !strcmp(name, "expires")    ? seat->expires
                        : !strcmp(name, "until")      ? seat->until
@@ -204,20 +215,35 @@ static const char *seat_property(const struct seat *seat, const char *name, char
     return *text ? text : NULL;
 }
 
-int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name, char *into,
-                     int32_t size) {
-    char *made = NULL;
-    lock();
-    struct seat *seat = find_seat(find_claim((uintptr_t)handle), feature);
-    const char *text = seat && name ? seat_property(seat, name, &made) : NULL;
+/* Copy as much of `text`, which may be NULL, as fits into the application's buffer. Returns its
+   length, or -1. */
+static int32_t copy_text(const char *text, char *into, int32_t size) {
     int32_t length = text ? (int32_t)strlen(text) : -1, fits = length < size ? length
                                                                : size > 0    ? size - 1
                                                                              : 0;
     while (fits > 0 && (text[fits] & 0xc0) == 0x80) fits--; /* do not split a UTF-8 character */
     if (into && size > 0) snprintf(into, (size_t)size, "%.*s", (int)fits, text ? text : "");
+    return length;
+}
+
+int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name, char *into,
+                     int32_t size) {
+    char *made = NULL;
+    lock();
+    struct seat *seat = find_seat(find_claim((uintptr_t)handle), feature);
+    int32_t length = copy_text(seat && name ? seat_property(seat, name, &made) : NULL, into, size);
     unlock();
     free(made);
     return length;
+}
+
+int32_t licraft_paid(licraft_seat *handle, const char *feature, char *into, int32_t size) {
+    lock();
+    struct seat *seat = find_seat(find_claim((uintptr_t)handle), feature);
+    int is_paid = copy_text(seat ? seat->paid.feature : NULL, into, size) > 0;
+    int32_t units = is_paid ? seat->paid.units : -1;
+    unlock();
+    return units;
 }
 
 int64_t licraft_idle(licraft_seat *handle, int32_t idle) {

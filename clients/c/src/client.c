@@ -32,6 +32,12 @@ struct cleanup {
 /* LAPSED means that the seat expired and is being reacquired. A seat never returns to HELD. */
 enum seat_state { HELD, LAPSED, LOST, RETURNED };
 
+/* What a seat has cost. `feature` is empty unless the seat was paid with units of another one. */
+struct payment {
+    char feature[FEATURE_SIZE];
+    int32_t units;
+};
+
 /* One checkout, or a share of this machine's offline seats. */
 struct seat {
     struct client *client;
@@ -59,6 +65,7 @@ struct seat {
     char ask_id[ID_SIZE];
     char id[ID_SIZE], pool_key[KEY_SIZE], feature[FEATURE_SIZE], token[TOKEN_SIZE];
     char server[NAME_SIZE], version[FEATURE_SIZE], expires[16], until[32];
+    struct payment paid;
     /* The remaining members are used only with a vendor key. */
     double max_ttl;       /* the license code's limit for `ttl`; 0 for none */
     double max_offline_s; /* the license code's limit for offline checkouts */
@@ -93,6 +100,7 @@ struct claim {
     unsigned long long numbers[MAX_EVENTS];
     char *version, *required;   /* the requested version and options (see options.c), or NULL */
     char feature[FEATURE_SIZE]; /* the first requested feature */
+    char *other_features;       /* the rest, or the alternatives, as a JSON array; or NULL */
 };
 
 enum setting {

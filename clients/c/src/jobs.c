@@ -8,13 +8,15 @@ struct job {
     struct thread thread;
     struct acquire_request acquire;
     const char *lapse; /* why the seat is being reacquired; NULL for an initial request */
-    char *names, *version, *required; /* `acquire` points into these strings and into `token` */
+    /* `acquire` points into the remaining members. */
+    char *names, *alternatives, *version, *required;
     char token[TOKEN_SIZE];
 };
 
 static void free_job(struct job *job) {
     if (!job) return;
     free(job->names);
+    free(job->alternatives);
     free(job->version);
     free(job->required);
     free(job);
@@ -40,8 +42,9 @@ static void run_job(void *it) {
     struct client *client = job->client;
     struct acquire_request *acquire = &job->acquire;
     char failures_text[REASONS_SIZE] = "", reason[1000];
-    int offline = !job->lapse && !acquire->booking && use_offline(client, acquire, failures_text);
-    int code = offline ? LICRAFT_OK : check_out(client, acquire);
+    enum source source =
+        job->lapse || acquire->booking ? NO_SOURCE : use_offline(client, acquire, failures_text);
+    int code = source == NO_SOURCE ? check_out_any(client, acquire) : LICRAFT_OK;
     lock();
     struct claim *claim = live_claim(acquire->claim);
     if (claim) claim->asking = 0;
@@ -58,7 +61,7 @@ static void run_job(void *it) {
         end_claim(claim);
     }
     unlock();
-    if (offline) maintain_offline_seats(client, acquire->claim);
+    if (source == FROM_OFFLINE) maintain_offline_seats(client, acquire->claim);
     lock();
     job->thread.runs = 0;
     unlock_and_release(client);
@@ -141,4 +144,35 @@ static int parse_features(struct job *job, long count, licraft_error *error) {
     }
     return acquire->features ? LICRAFT_OK
                              : set_error(error, LICRAFT_INVALID, "no feature was specified");
+}
+
+/* Parse a list such as `lite,basic`, after `parse_features`. Returns a result code and sets
+   `error`. */
+static int parse_alternatives(struct job *job, const char *list, licraft_error *error) {
+    struct acquire_request *acquire = &job->acquire;
+    if (!list) return LICRAFT_OK;
+    if (!(job->alternatives = copy_string(list)))
+        return set_error(error, LICRAFT_FAILED, "no memory for a request");
+    for (char *at = job->alternatives; *(at += strspn(at, ", \t\r\n"));) {
+        char *name = at, *end = at + strcspn(at, ",");
+        at = *end ? end + 1 : end;
+        while (strchr(" \t\r\n", end[-1])) end--;
+        *end = 0;
+        if (acquire->features > 1)
+            return set_error(error, LICRAFT_INVALID,
+                             "a request for several features cannot have alternatives");
+        if (strchr(name, '='))
+            return set_error(error, LICRAFT_INVALID,
+                             "%.128s: an alternative cannot have its own count", name);
+        int is_repeated = 0;
+        for (int i = 0; i <= acquire->alternatives; i++)
+            is_repeated |= !strcmp(name, acquire->wants[i].feature);
+        if (is_repeated) continue;
+        if (acquire->alternatives == MAX_ALTERNATIVES)
+            return set_error(error, LICRAFT_INVALID, "more than %d alternatives were requested",
+                             MAX_ALTERNATIVES);
+        acquire->wants[++acquire->alternatives] =
+            (struct feature_count){name, acquire->wants->count};
+    }
+    return LICRAFT_OK;
 }

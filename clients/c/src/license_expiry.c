@@ -36,6 +36,7 @@ static void take_over_checkout(struct seat *seat, struct seat *fresh, int proved
     }
     strcpy(seat->id, fresh->id), strcpy(seat->token, fresh->token);
     strcpy(seat->request_id, fresh->request_id), strcpy(seat->server, fresh->server);
+    seat->paid = fresh->paid;
     seat->due_at = clock_s(); /* only a signed heartbeat extends the seat */
     if (!proved) return;
     char *options = seat->options;

@@ -51,6 +51,7 @@ static int validate_saved(struct saved_seat *saved, struct seat *seat, const str
             "it has no license proof: check it out again with a long response code (--proof)");
     else if (verify_ticket(saved, seat, why)) return LICRAFT_NOT_PROVED;
     if (!seat->options) return set_error(why, LICRAFT_FAILED, "out of memory");
+    seat->paid = saved->paid;
     if (!json_equals(json_member(saved->ticket, "id"), saved->id) ||
         !is_for_feature(saved, seat->feature))
         return set_error(why, LICRAFT_DENIED, "its file is a copy of another seat's file");
@@ -114,10 +115,10 @@ static void build_renewal(const struct saved_seat *saved, const struct traits *t
 }
 
 /* Ask the pool to extend offline seats by their full duration, starting now. Returns the response's
-   `ticket`, which the caller frees, or NULL. If the pool has revoked the seats, they are marked as
-   returned on this machine. */
+   `ticket`, which the caller frees, or NULL, and sets `paid`. If the pool has revoked the seats,
+   they are marked as returned on this machine. */
 static char *request_renewal(struct session *session, const struct saved_seat *saved,
-                             const struct traits *traits) {
+                             const struct traits *traits, struct payment *paid) {
     struct client *client = session->client;
     struct text body = {0};
     struct server *server;
@@ -133,6 +134,7 @@ static char *request_renewal(struct session *session, const struct saved_seat *s
         enum outcome outcome = classify_response(client, server, &response, "ticket", NULL);
         const char *code = json_member(response.body, "code");
         if (outcome == DONE) ticket = copy_value(json_member(response.body, "ticket"));
+        if (outcome == DONE) read_payment(paid, response.body);
         if (outcome == FINAL && json_equals(code, "removed")) mark_returned(client, saved->id);
         if (json_equals(code, "not_found")) outcome = TRY_NEXT; /* the server is in another pool */
         free(response.text);
@@ -153,7 +155,7 @@ static void renew_saved(uintptr_t claim, const struct saved_seat *saved, struct 
     begin_saved(&renewed, saved->id);
     if (session_open(&session, client)) {
         session.claim = claim;
-        renewed.signed_text = request_renewal(&session, saved, traits);
+        renewed.signed_text = request_renewal(&session, saved, traits, &renewed.paid);
     }
     session_close(&session);
     if (!read_ticket(&renewed, seat, traits, NULL)) write_confirmed(client, &renewed);
@@ -237,25 +239,48 @@ static struct seat *find_offline(struct client *client, const struct acquire_req
     return NULL;
 }
 
-/* Satisfy a claim from offline seats, either for all of its features or for none. */
-static int use_offline(struct client *client, const struct acquire_request *acquire,
-                       char *failures_text) {
+/* Return offline seats for all features of a request, or for the first of its alternatives that has
+   any, or NULL. `choice` is set to the index of that alternative. */
+static struct seat *find_all_offline(struct client *client, const struct acquire_request *acquire,
+                                     int *choice, char *failures_text) {
     struct text names = {0};
     struct traits traits = {0};
     struct seat *seats = NULL, **last = &seats;
     int found = 0;
     if (client->directory) list_directory(client->directory, &names);
-    while (names.data && found < acquire->features &&
-           (*last = find_offline(client, acquire, &acquire->wants[found], &names, &traits,
-                                 failures_text)))
-        found++, last = &(*last)->sibling;
+    for (*choice = 0; names.data && found < acquire->features;) {
+        const struct feature_count *want = &acquire->wants[found + *choice];
+        if ((*last = find_offline(client, acquire, want, &names, &traits, failures_text)))
+            found++, last = &(*last)->sibling;
+        else if (++*choice > acquire->alternatives) break;
+    }
     free(names.data);
+    if (found == acquire->features) return seats;
     lock();
-    struct claim *claim = found == acquire->features ? live_claim(acquire->claim) : NULL;
+    free_seats(seats);
+    unlock();
+    return NULL;
+}
+
+enum source { NO_SOURCE, FROM_OFFLINE, FROM_POOL };
+
+/* Satisfy a claim if this machine has offline seats for it. If they are only for an alternative,
+   first ask the pool for the preferred features, without waiting. */
+static enum source use_offline(struct client *client, struct acquire_request *acquire,
+                               char *failures_text) {
+    int choice, is_from_pool = 0;
+    struct seat *seats = find_all_offline(client, acquire, &choice, failures_text);
+    if (!seats) return NO_SOURCE;
+    if (choice) {
+        acquire->alternatives = choice - 1, acquire->wait_s = 0;
+        is_from_pool = !check_out_any(client, acquire);
+    }
+    lock();
+    struct claim *claim = is_from_pool ? NULL : live_claim(acquire->claim);
     if (claim) add_seats(claim, seats);
     else free_seats(seats);
     unlock();
-    return claim != NULL;
+    return is_from_pool ? FROM_POOL : FROM_OFFLINE;
 }
 
 /* Save the current time in a seat's file, and renew the seat if it is due. `copy` holds the seat's

@@ -16,7 +16,7 @@ static int save_granted(struct offline_call *call, struct offline_order *order,
                         struct saved_seat *fresh) {
     struct seat *seat = &order->seat;
     licraft_error why;
-    fresh->signed_text = copy_value(call->reply);
+    fresh->signed_text = copy_value(call->reply), fresh->paid = call->paid;
     int code = read_ticket(fresh, seat, &call->traits, &why);
     if (code == LICRAFT_NOT_PROVED && !json_member(fresh->ticket, "code"))
         set_error(&why, code, "it has no license proof: " NO_PROOF_CAUSES);

@@ -17,6 +17,7 @@ struct offline_call {
     char *reply;     /* a JSON value from the response, or NULL */
     char denial[32]; /* the server's error code, or empty */
     int unknown;     /* it failed, but the pool may have executed it */
+    struct payment paid;
 };
 
 /* Send a request to one server, and record the outcome in `call`. */
@@ -36,6 +37,7 @@ static enum outcome ask_server(struct offline_call *call, struct server_walk *wa
     if (outcome == DONE) {
         call->server = server, call->unknown = 0;
         call->reply = member ? copy_value(json_member(response.body, member)) : NULL;
+        read_payment(&call->paid, response.body);
     }
     free(response.text);
     return outcome;

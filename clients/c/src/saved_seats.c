@@ -17,6 +17,7 @@ struct saved_seat {
     char mark[48]; /* fingerprint of the source file; empty if this came from the pool */
     char *ticket, *signed_text; /* a JSON object, and a JSON string or NULL */
     int by_text;
+    struct payment paid;
     double asked_s;
     struct clock_reading moment;
     double read_at; /* `clock_s()` just before `moment` was read */
@@ -154,6 +155,7 @@ static int parse_saved(char *text, struct saved_seat *saved) {
     saved->ticket = copy_value(json_member(file, "ticket"));
     saved->signed_text = copy_value(json_member(file, "signed"));
     saved->by_text = flag && *flag == 't';
+    read_payment(&saved->paid, file);
     saved->asked_s = json_number(json_member(file, "asked_s"), -1);
     saved->moment.seen_s = json_number(json_member(moment, "seen_s"), -1);
     saved->moment.steady_s = json_number(json_member(moment, "steady_s"), -1);
@@ -272,6 +274,9 @@ static int write_saved(const struct client *client, const struct saved_seat *sav
              moment->ahead_s);
     if (saved->signed_text) add_json(&text, ",'signed':"), add(&text, saved->signed_text);
     if (saved->by_text) add_json(&text, ",'by_text':true");
+    if (*saved->paid.feature)
+        add_json(&text, ",'paid':{'feature':?,'count':#}", saved->paid.feature,
+                 (double)saved->paid.units);
     add_json(&text, ",'held':?}", saved->held);
     if (text.data && sha256_of(text.data, text.size, digest) && make_nonce(temporary + 1)) {
         to_hex(digest, 32, hash);

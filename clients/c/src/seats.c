@@ -33,6 +33,13 @@ static void queue_event(struct claim *claim, int event) {
     cond_notify_all(&claim->client->changed);
 }
 
+/* Parse the `paid` member of a response or of an offline seat's file. */
+static void read_payment(struct payment *into, const char *object) {
+    const char *paid = json_member(object, "paid");
+    json_string(json_member(paid, "feature"), into->feature, sizeof into->feature);
+    into->units = (int32_t)clamp(0, json_number(json_member(paid, "count"), 0), 1e9);
+}
+
 /* Release an offline seat's lock files, so that other processes can use it. */
 static void unlock_seat(struct seat *seat) {
     for (long i = 0; seat->locks && i < seat->count; i++) unlock_file(seat->locks[i]);
@@ -161,5 +168,6 @@ static void forget_claim(struct claim *claim) {
     cond_notify_all(&claim->client->changed);
     free(claim->version);
     free(claim->required);
+    free(claim->other_features);
     free(claim);
 }

@@ -56,7 +56,7 @@ int main(void) {
         line[strcspn(line, "\r\n")] = 0;
         for (int i = 1, at = 0; i < 7 && line[at += (int)strcspn(line + at, "\t")]; i++)
             line[at++] = 0, word[i] = line + at;
-        /* The last word of `with` and `offline` has the options, with spaces for line breaks. */
+        /* The seventh word has the license options, with spaces for line breaks. */
         for (char *at = (char *)word[6]; at && (at = strchr(at, ' '));) *at = '\n';
         int number = word[1] ? atoi(word[1]) : 0;
         licraft_seat **seat = &seats[number >= 0 && number < SEATS ? number : 0];
@@ -71,6 +71,13 @@ int main(void) {
             *seat = licraft_request_with(client, word[2], atoi(word[3]), *word[5] ? word[5] : NULL,
                                          word[6], atoi(word[4]), (uint64_t)number);
             printf("%d\n", *seat != NULL);
+        } else if (!strcmp(command, "any")) {
+            *seat = licraft_request_any(client, word[2], word[5], atoi(word[3]), NULL, word[6],
+                                        atoi(word[4]), (uint64_t)number);
+            printf("%d\n", *seat != NULL);
+        } else if (!strcmp(command, "paid")) {
+            int units = licraft_paid(*seat, word[2], text, LICRAFT_FEATURE_SIZE);
+            printf("%d\t%s\n", units, text);
         } else if (!strcmp(command, "offline")) {
             int code = licraft_offline_take(client, word[2], atoi(word[3]), word[5], word[6],
                                             atoi(word[4]), &report);

@@ -44,7 +44,9 @@ static const char *const answers[] = {
     "1.8e9,\"steady_s\":5.5,\"boot\":\"b\",\"ahead_s\":-0.1},\"signed\":\"OFF1.e30.EEEE\"}",
     "{\"authorizations\":[{\"feature\":\"sim\"},{\"feature\":\"cad\",\"count\":2,\"id\":\"a\","
     "\"token\":\"t\",\"ttl\":6,\"idle_after\":9}],\"expires\":\"2027-12-31\",\"options\":"
-    "{\"replaces\":\"x\",\"a\":\"b\"},\"waiting\":[{\"feature\":\"cad\",\"place\":3}]}",
+    "{\"replaces\":\"x\",\"a\":\"b\"},\"waiting\":[{\"feature\":\"cad\",\"place\":3},"
+    "{\"feature\":\"units\",\"place\":2,\"product\":{\"feature\":\"cad\"}}],"
+    "\"paid\":{\"feature\":\"units\",\"count\":25}}",
     "cad, sim = 2,cam=30 Release Candidate 2 v1.0b2",
     "http://alpha:7700, 7700@beta:7701@gamma; https://[fe80::1%25eth0]:7700/ delta:7700",
     "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n"
@@ -126,8 +128,8 @@ static void read_everything(struct client *client, struct seat *seat, const char
     verify_license(&granted, json_member(json_member(response.body, "proof"), "code"), text, NULL,
                    &why);
     read_license(&granted, response.body);
-    acquire.wants[0] = want, acquire.features = 1;
-    update_queue_position(&claim, &acquire, json_member(response.body, "waiting"));
+    strcpy(claim.feature, want.feature);
+    update_queue_position(&claim, (int)pick(2), json_member(response.body, "waiting"));
     read_as_file(text, &granted);
     free(granted.options);
     version_covers(text, "R2026a SP1"), version_covers("v5.6.0-rc1", text);
@@ -138,6 +140,10 @@ static void read_everything(struct client *client, struct seat *seat, const char
     parse_duration(text);
     struct job *job = new_job(&claim, text, 0);
     if (job) parse_features(job, 1, &why);
+    free_job(job);
+    job = new_job(&claim, "cad", 0);
+    if (job && !parse_features(job, 1, &why)) parse_alternatives(job, text, &why);
+    if (job) find_granted(&job->acquire, response.body);
     free_job(job);
     read_vendor_keys(client, text);
     verify_site_delegation(json_member(response.body, "proof"), "cad", key);
