@@ -372,6 +372,8 @@ _DESCRIPTIONS_BY_TYPE = {
     "AuditValue.name": "The name of the value",
     "AuditValue.value": "The value; empty if there is none",
     "AuditLine.index": "The log index of the change",
+    "PoolEvent.previous": "The units that a repriced checkout had before",
+    "PoolEvent.at_cap": "Whether the denial, or the wait before the grant, was due to a cap",
     "PoolEvent.server": "The server on which the event happened",
     "Check.usual": "The recent typical wait in seconds; null if nobody has waited",
     "OfflineView.since": "When the seats were checked out, by the pool clock",

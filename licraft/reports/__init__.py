@@ -6,8 +6,9 @@ run of events into a `log_summary`, which mostly consists of integer `columns` a
 `usage_tables`.
 
 `feature_timeline` computes the seats in use and in demand of one feature, with `denied_demand`.
-`license_history` tracks the licensed seats, `aggregation` sums by hour, day and month, and
-`group_usage` sums by user, host or group.
+`license_history` tracks the licensed seats, and `repricing` the units of leveled checkouts.
+`aggregation` sums by hour, day and month, `group_usage` by user, host or group, and `product_usage`
+by product.
 
 `usage_model` holds the report's data model. `recommendations`, `csv_report` and `html_report`
 render it as sentences, CSV and HTML, with charts from `svg_chart`. `usage_summary` condenses it for

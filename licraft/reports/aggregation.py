@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from datetime import date, datetime, timedelta
 
 import numpy as np
+from msgspec import UNSET
 
 from licraft.reports.columns import Integers
 from licraft.reports.feature_timeline import (
@@ -21,9 +22,11 @@ from licraft.reports.recommendations import (
     PeriodDemand,
     estimate_yearly_growth,
     find_busiest_month,
+    rank_products_in_need,
     recommend_purchase,
 )
 from licraft.reports.usage_model import PERCENTILES, FeatureUsage, MonthUsageRow, UsageRow
+from licraft.schema.usage_report import ProductUsage
 
 
 class CalendarAggregator:
@@ -59,6 +62,7 @@ class CalendarAggregator:
         seats: int | None,
         licensed: LicensedSeatHistory,
         offline_ms: int,
+        products: list[ProductUsage],
     ) -> FeatureUsage:
         """Aggregate one feature's timeline into its entry of the usage report."""
         week = sum_by_index(self._week_hours, use.seat_ms_by_hour, 168).tolist()
@@ -68,7 +72,9 @@ class CalendarAggregator:
         enough = _compute_seats_by_percentile(demand)
         whole, months = self._compute_period_demand(use, demand)
         whole_days = self._length_ms // (24 * HOUR_MS)
-        buy, advice = recommend_purchase(today, whole, months, whole_days, seats)
+        buy, advice = recommend_purchase(today, whole, months, whole_days, seats, products)
+        needed = find_busiest_month(whole, months, whole_days).enough
+        is_short = today is not None and needed > today
         return FeatureUsage(
             feature,
             seats,
@@ -87,11 +93,22 @@ class CalendarAggregator:
             today,
             buy,
             advice,
-            self._summarize_by_month(feature, use, licensed),
+            self.summarize_by_month(feature, use, licensed),
             wanted.tolist(),
-            find_busiest_month(whole, months, whole_days).enough,
+            needed,
             growth=estimate_yearly_growth(months),
+            products=products or UNSET,
+            needed_for=list(rank_products_in_need(products)) if products and is_short else UNSET,
         )
+
+    def find_busiest_time(self, use: FeatureTimeline) -> range:
+        """Return the month, or else the whole period, on which the recommendation is based."""
+        whole, months = self._compute_period_demand(use, use.demand)
+        busiest = find_busiest_month(whole, months, self._length_ms // (24 * HOUR_MS))
+        if busiest is whole:
+            return range(self._length_ms)
+        number = months.index(busiest)
+        return range(*[*self.month_starts_ms, self._length_ms][number : number + 2])
 
     def _compute_period_demand(
         self, use: FeatureTimeline, demand: DemandHistogram
@@ -111,7 +128,7 @@ class CalendarAggregator:
             when, demand.requests.total(), *demand.seats_for_percentiles([99])
         ), months
 
-    def _summarize_by_month(
+    def summarize_by_month(
         self, feature: str, use: FeatureTimeline, licensed: LicensedSeatHistory
     ) -> list[MonthUsageRow]:
         """Return a feature's usage in each month."""

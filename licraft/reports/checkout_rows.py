@@ -20,6 +20,10 @@ class CheckoutRow(Struct, gc=False):
 
     A row of kind `loop` aggregates a number of brief `checkouts` between its `start` and `end`, and
     `seconds` is their total duration.
+
+    If the seats are units, they pay for `product_seats` seats of `product`. The units of a leveled
+    checkout can change: `seats` is then the most that it held in the report's period, and
+    `mean_seats` is the average over its `seconds`.
     """
 
     feature: str
@@ -38,6 +42,9 @@ class CheckoutRow(Struct, gc=False):
     offline_since: datetime | None = None
     checkouts: int = 1
     reason: str = ""
+    product: str = ""
+    product_seats: int | None = None
+    mean_seats: float | None = None
 
 
 class CheckoutReport(Struct):

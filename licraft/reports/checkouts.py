@@ -13,7 +13,7 @@ from collections import defaultdict, deque
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from itertools import chain
+from itertools import chain, pairwise
 from operator import attrgetter
 from sys import intern
 
@@ -28,6 +28,7 @@ from licraft.reports.log_events import (
 from licraft.reports.log_replay import SpanningCheckouts
 from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
+from licraft.reports.repricing import RepricingLog
 from licraft.schema.events import LINGERING
 from licraft.util.user_host_matching import matches_user
 
@@ -77,6 +78,7 @@ class CheckoutHistory:
     ) -> None:
         """Set up a checkout report, optionally restricted to one `feature` or `user`.
 
+        `feature` may be a product or a counted feature.
         `held` gives the checkouts that the pool currently has. Without it, only the log is used.
         """
         self._period = period
@@ -84,7 +86,7 @@ class CheckoutHistory:
         self._feature, self._user = feature, user
         self._held = held
         listed = held.checkouts.items() if held else ()
-        self._live = {id: line for id, line in listed if feature in ("", line.feature)}
+        self._live = {id: line for id, line in listed if not feature or line.concerns(feature)}
         self._live_ends: dict[str, datetime] = {}
         """The latest logged end of each checkout that the pool had just listed as current."""
         self._grants: dict[str, UsageEvent] = {}
@@ -92,6 +94,7 @@ class CheckoutHistory:
         self._histories: dict[str, list[UsageEvent]] = {}
         self._ended: deque[UsageEvent] = deque()
         """The events in `_histories` that end a checkout, in log order."""
+        self._repricings = RepricingLog()
         self._reclaims = defaultdict[str, list[datetime]](list)
         self._interruptions = defaultdict[str, list[datetime]](list)
         """The times at which each server went down or came up, and so may have lost its ledger."""
@@ -120,8 +123,14 @@ class CheckoutHistory:
         feature, grants, histories = self._feature, self._grants, self._histories
         line = None
         for line in lines:
-            if feature and line.feature not in ("", feature):
+            if (
+                feature
+                and line.feature not in ("", feature)
+                and (line.product is None or line.product.feature != feature)
+            ):
                 continue
+            if line.product is not None and line.changes_running_checkout:
+                self._repricings.record_event(line)
             id, kind = line.checkout, line.kind
             if kind == "granted" and id not in grants and id not in histories:
                 grants[id] = line
@@ -144,7 +153,7 @@ class CheckoutHistory:
 
     def list_tracked_ids(self) -> Iterable[str]:
         """Return the IDs of the checkouts that are not final in the log, or held in the pool."""
-        return chain(self._grants, self._histories, self._live)
+        return chain(self._grants, self._histories, self._live, self._repricings.ids)
 
     def can_use_summary(self, summary: LogSummary) -> bool:
         """Return whether the report can do without the events of a summary's plain checkouts.
@@ -245,7 +254,10 @@ class CheckoutHistory:
         if start >= self._end or end <= self._begin or not self._matches_user_filter(line):
             return
         who = line.client or _NOBODY
+        key: tuple[object, ...]
         key = start, line.feature, line.count, line.server, who.user, who.host, who.app
+        if line.product is not None:
+            key += line.product.feature, line.product.count
         row = self._loops.get(key)
         if row is None:
             checkout = _ReplayedCheckout(line, start, [line.server], end)
@@ -390,7 +402,7 @@ class CheckoutHistory:
     def _add_unlogged_checkout(self, line: UsageEvent, now: datetime, *, hide_names: bool) -> None:
         """Add a checkout that the pool currently has but whose grant is not among the events."""
         about = UsageEvent("", line.time, "", "", line.feature, line.count, line.checkout)
-        about.client = None if hide_names else line.client
+        about.client, about.product = None if hide_names else line.client, line.product
         checkout = _ReplayedCheckout(
             about, line.time, [line.server] if line.server else [], line.time
         )
@@ -418,11 +430,15 @@ class CheckoutHistory:
             self._note_checkout_and_names_seen(about)
         if about.checkout in self._live:
             self._live_ends[about.checkout] = end
-        if end <= self._begin and (start is None or start < self._begin):
-            return
-        if self._began_before_period_end(checkout) and self._matches_user_filter(about):
+        if (
+            (end > self._begin or (start is not None and start >= self._begin))
+            and self._began_before_period_end(checkout)
+            and self._matches_user_filter(about)
+        ):
             row = self._add_row(checkout, end, status, end)
             row.reason = reason if status == "revoked" else ""
+        elif about.product is not None:
+            self._repricings.take_steps(about, 0, unix_ms(end))  # This frees their memory.
 
     def _note_checkout_and_names_seen(self, line: UsageEvent) -> None:
         who = line.client or _NOBODY
@@ -477,8 +493,32 @@ class CheckoutHistory:
             job if kind == "booked" else "",
             checkout.offline_since,
         )
+        if about.product is not None:
+            row.product, row.product_seats = intern(about.product.feature), about.product.count
+            self._apply_repricing(row, about, held_until)
         self._rows.append(row)
         return row
+
+    def _apply_repricing(
+        self, row: CheckoutRow, about: UsageEvent, held_until: datetime | None
+    ) -> None:
+        """Set the `seats` and `mean_seats` of a row whose units may have changed."""
+        begin_ms, end_ms = self._period.begin_ms, self._period.begin_ms + self._period.length_ms
+        start_ms = 0 if row.start is None else unix_ms(row.start)
+        until_ms = end_ms if held_until is None else unix_ms(held_until)
+        steps = self._repricings.take_steps(about, start_ms, until_ms)
+        row.seats = steps[0].units
+        if len(steps) == 1:
+            return
+        spans = list(pairwise([*(step.since_ms for step in steps), until_ms]))
+        held = [(step.units, *span) for step, span in zip(steps, spans, strict=True)]
+        row.seats = max(
+            (units for units, since, until in held if since < end_ms and until > begin_ms),
+            default=row.seats,
+        )
+        if row.seconds is not None:
+            unit_ms = sum(units * (until - since) for units, since, until in held)
+            row.mean_seats = round(unit_ms / (until_ms - start_ms), 3)
 
     def _build_notes(self, missing: int, *, nameless: bool) -> list[str]:
         notes = self._unreadable.copy()

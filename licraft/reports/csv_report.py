@@ -10,8 +10,18 @@ import re
 from collections.abc import Iterable
 from functools import cache
 
+from msgspec.structs import astuple
+
 from licraft.reports.recommendations import forecast_next_year
-from licraft.reports.usage_model import PERCENTILES, UsageReport, usage_row_cells
+from licraft.reports.usage_model import (
+    DIRECT_USE,
+    PERCENTILES,
+    FeatureUsage,
+    UsageReport,
+    list_products,
+    usage_row_cells,
+)
+from licraft.schema.usage_report import ProductUsage
 
 # The characters - + = @, plus the Unicode minus sign and the fullwidth and small variants.
 _SIGNS = "-+=@\u2212\uff0b\uff0d\uff1d\uff20\ufe62\ufe63\ufe66\ufe6b"
@@ -24,12 +34,17 @@ _PLAIN = re.compile(r"[\w ./@+-]*")
 def render_usage_csv(report: UsageReport) -> str:
     """Return a usage report as CSV, with a row per feature or per row of its `by` breakdown."""
     rows: list[Iterable[object]]
+    if report.by == "product":
+        return render_product_csv(report)
     if report.by:
         heads = ["feature", report.by, "peak", "seat_hours", "requests", "denied"]
         if report.by == "month":
             heads += ["wanted", *(f"enough_for_{percent}_percent" for percent in PERCENTILES)]
             heads += ["licensed"]
         rows = list(map(usage_row_cells, report.shares))
+        if any(share.product for share in report.shares):
+            heads += ["product"]
+            rows = [(*usage_row_cells(share), share.product or "") for share in report.shares]
     else:
         heads = ["feature", "seats", "peak", "mean", "seat_hours", "requests", "waited", "denied"]
         heads += ["idle", *(f"enough_for_{percent}_percent" for percent in PERCENTILES)]
@@ -57,7 +72,24 @@ def render_usage_csv(report: UsageReport) -> str:
             )
             for use in report.features
         ]
+        if any(use.products for use in report.features):
+            heads += ["unit_hours_by_product", "needed_for"]
+            more = map(_describe_products, report.features)
+            rows = [(*row, *cells) for row, cells in zip(rows, more, strict=True)]
     return format_csv(heads, rows)
+
+
+def render_product_csv(report: UsageReport) -> str:
+    """Return the products of a usage report's counted features as CSV."""
+    rows = ((feature, *astuple(row)) for feature, row in list_products(report.features))
+    return format_csv(("feature", *ProductUsage.__struct_fields__), rows)
+
+
+def _describe_products(use: FeatureUsage) -> tuple[str, str]:
+    """Return a feature's products as text, because rows of their own would count units twice."""
+    products = use.products or ()
+    hours = ", ".join(f"{row.product or DIRECT_USE}: {row.unit_hours}" for row in products)
+    return hours, ", ".join(name or DIRECT_USE for name in use.needed_for or ())
 
 
 def format_csv(heads: Iterable[str], rows: Iterable[Iterable[object]]) -> str:

@@ -1,4 +1,4 @@
-"""The report of denied requests in a period, grouped by feature, user, host and reason."""
+"""The report of denied requests in a period, grouped by feature, product, user, host and reason."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from itertools import count
 
 import numpy as np
+from msgspec import UNSET
 
 from licraft.reports.csv_report import format_csv
 from licraft.reports.periods import ReportPeriod, last_included_day
@@ -23,8 +24,9 @@ def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays
     The period must be within the period of `tables`.
     """
     features, reasons = sorted(tables.features), list(tables.reasons)
-    numbers = defaultdict[tuple[str, str], int](count().__next__)
-    people = np.fromiter((numbers[who[:2]] for who in tables.list_requesters()), np.int64)
+    numbers = defaultdict[tuple[str, str, str], int](count().__next__)
+    requesters = tables.list_requesters()
+    people = np.fromiter((numbers[who.user, who.host, who.product] for who in requesters), np.int64)
     names = list(numbers)
     groups = [np.empty((0, 8), np.int64)]
     for feature, name in enumerate(features):
@@ -66,11 +68,11 @@ def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays
             format_time(first),
             format_time(last),
             *messages[last_number],
+            product=names[person][2] or UNSET,
         )
         for times, first, _, last, last_number, feature, person, reason in table[listed].tolist()
     ]
-    csv = format_csv(
-        _CSV_COLUMNS, ([getattr(one, head) for head in _CSV_COLUMNS] for one in askers)
-    )
+    heads = [*_CSV_COLUMNS, "product"] if any(one.product for one in askers) else _CSV_COLUMNS
+    csv = format_csv(heads, ([getattr(one, head) or "" for head in heads] for one in askers))
     first_day, last_day = period.begin.date(), last_included_day(period.end)
     return DeniedDays(str(first_day), str(last_day), int(totals.sum()), askers, csv)

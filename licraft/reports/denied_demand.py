@@ -5,6 +5,7 @@ lasts for the median checkout duration, or until the same requester is granted s
 denials of that requester within this time are retries, and add nothing.
 
 A *streak* is the consecutive denials of one requester (a user on a host), up to their next grant.
+Each product of a counted feature has its own streaks and its own median.
 """
 
 from __future__ import annotations
@@ -31,6 +32,7 @@ class DeniedDemand(NamedTuple):
     start: Integers
     end: Integers
     seats: Integers
+    client: Integers
 
 
 class DeniedDemandEstimator:
@@ -38,15 +40,15 @@ class DeniedDemandEstimator:
 
     def __init__(self, tables: UsageTables) -> None:
         self._tables = tables
-        numbers = defaultdict[tuple[str, str], int](count().__next__)
+        numbers = defaultdict[tuple[str, ...], int](count().__next__)
         keys = map(_requester_key, tables.list_requesters())
         self._requesters = np.fromiter((numbers[k] if k else _UNKNOWN for k in keys), np.int64)
         """For each client, a number that is the same however its user and host are spelled."""
 
-    def estimate(self, feature: str, denials: Denials, usual_ms: int) -> DeniedDemand:
+    def estimate(self, feature: str, denials: Denials, usual_ms: Integers) -> DeniedDemand:
         """Return the demand of a feature's denials, of which at least one is for lack of seats.
 
-        `usual_ms` is the median checkout duration.
+        `usual_ms` has the median checkout duration for each denial.
         """
         rows = np.flatnonzero(denials.reason == self._tables.reasons["no_seats"])
         streak, until = self._find_streaks(feature, denials.client[rows], denials.next_grant[rows])
@@ -55,9 +57,12 @@ class DeniedDemandEstimator:
         is_first = np.concatenate(([True], streak[1:] != streak[:-1]))
         most = np.maximum.reduceat(denials.seats[rows], np.flatnonzero(is_first))
         seats, asked = most[np.cumsum(is_first) - 1], denials.asked[rows]
+        usual_ms = usual_ms[rows]
         end = np.maximum(asked + 1, np.minimum(asked + usual_ms, until))
         counted = _exclude_retries(asked, is_first, usual_ms)
-        return DeniedDemand(asked[counted], end[counted], seats[counted])
+        return DeniedDemand(
+            asked[counted], end[counted], seats[counted], denials.client[rows[counted]]
+        )
 
     def _find_streaks(
         self, feature: str, clients: Integers, next_grants: Integers
@@ -78,7 +83,7 @@ class DeniedDemandEstimator:
         return np.where(requesters == _UNKNOWN, -1 - np.arange(len(clients)), streak), until
 
 
-def _exclude_retries(asked: Integers, is_first: NDArray[np.bool_], usual_ms: int) -> Integers:
+def _exclude_retries(asked: Integers, is_first: NDArray[np.bool_], usual_ms: Integers) -> Integers:
     """Return the rows of the denials that come `usual_ms` or more after the last counted denial.
 
     The rows are sorted by streak and time, and `is_first` marks the first row of each streak.
@@ -88,16 +93,15 @@ def _exclude_retries(asked: Integers, is_first: NDArray[np.bool_], usual_ms: int
     burst_rows = np.flatnonzero(is_counted)[np.cumsum(is_counted) - 1]
     rows = np.flatnonzero(asked - asked[burst_rows] >= usual_ms)
     current, free = -1, 0
-    for row, burst, time in zip(
-        rows.tolist(), burst_rows[rows].tolist(), asked[rows].tolist(), strict=True
-    ):
+    columns = rows, burst_rows[rows], asked[rows], usual_ms[rows]
+    for row, burst, time, usual in zip(*(column.tolist() for column in columns), strict=True):
         if burst != current or time >= free:
             is_counted[row] = True
-            current, free = burst, time + usual_ms
+            current, free = burst, time + usual
     return np.flatnonzero(is_counted)
 
 
-def _requester_key(who: Requester) -> tuple[str, str] | None:
+def _requester_key(who: Requester) -> tuple[str, ...] | None:
     if who.asker:
-        return "", who.asker
-    return user_host_key(who.user, who.host) if who.user or who.host else None
+        return "", who.asker, who.product
+    return (*user_host_key(who.user, who.host), who.product) if who.user or who.host else None

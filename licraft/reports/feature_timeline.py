@@ -3,7 +3,7 @@
 Seats are in demand ("wanted") from the moment they are requested. A request that waited adds to the
 demand while it waits, and a denied request adds to it for the median checkout duration. The demand
 at the moment of a request, including the request itself, is the pool size that would have granted
-that request immediately.
+that request immediately. A checkout that costs no units is a request, but not a part of the demand.
 
 This is a sweep-line algorithm. Each checkout becomes two deltas, one that adds its seats and one
 that removes them, and the running sum of the deltas in time order is the number of seats in use or
@@ -22,8 +22,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from licraft.reports.columns import Integers
-from licraft.reports.denied_demand import DeniedDemandEstimator
-from licraft.reports.usage_tables import Checkouts, Loops, UsageTables
+from licraft.reports.denied_demand import DeniedDemand, DeniedDemandEstimator
+from licraft.reports.usage_tables import Checkouts, Denials, Loops, UsageTables
 
 HOUR_MS = 3_600_000
 DEFAULT_DURATION_S = 3600
@@ -71,8 +71,12 @@ class FeatureTimeline:
         checkouts: Iterable[Checkouts],
         month_starts: Sequence[int],
         estimator: DeniedDemandEstimator,
+        product: str = "",
     ) -> None:
-        """Compute a feature's usage and demand. Each of `month_starts` is a whole hour."""
+        """Compute a feature's usage and demand. Each of `month_starts` is a whole hour.
+
+        If `product` is given, `checkouts` must be only that product's.
+        """
         hours = -(-tables.length_ms // HOUR_MS)
         self.seat_ms_by_hour = np.zeros(hours, np.int64)
         self.peak_by_hour = np.zeros(hours, np.int64)
@@ -83,8 +87,9 @@ class FeatureTimeline:
         """The number of requests that were granted after waiting."""
         self.lingering_ms = 0
         """The total seat time spent lingering after a checkin."""
+        self.denied_demand: DeniedDemand | None = None
 
-        denials, loops = tables.read_denials(feature), tables.read_loops(feature)
+        denials, loops = tables.read_denials(feature, product), tables.read_loops(feature, product)
         self.denials_by_hour = sum_by_index(denials.asked // HOUR_MS, denials.times, hours)
         by_reason = sum_by_index(denials.reason, denials.times, len(tables.reasons))
         names = list(tables.reasons)
@@ -98,23 +103,30 @@ class FeatureTimeline:
         usage: list[Integers] = []
         demand: list[Integers] = []
         durations: list[Integers] = []
+        clients: list[Integers] = []  # The client of each duration, if the feature has products.
         for some in checkouts:
             self._add_checkouts(some, common, usage, demand)
             durations.append(_list_durations_s(some))
+            if feature in tables.products:
+                clients.append(some.client[some.is_request])
+                self.waited += int(tables.find_capped(some).sum())
         self.granted_request_count = sum(map(len, durations)) + int(loops.times.sum())
         if "no_seats" in self.denials_by_reason:
-            usual_ms = max(1, _find_median_ms(durations, loops))
-            denied = estimator.estimate(feature, denials, usual_ms)
+            usual_ms = np.full(len(denials.asked), _find_median_ms(durations, loops.times))
+            if feature in tables.products:
+                _fill_in_product_medians(usual_ms, tables, denials, durations, clients, loops)
+            denied = self.denied_demand = estimator.estimate(feature, denials, usual_ms.clip(1))
             demand += (
                 _pack(denied.start, denied.seats, denied.seats > 0),
                 _pack(denied.end, -denied.seats),
             )
-        del durations
+        del durations, clients
 
         month_hours = list(pairwise([*(start // HOUR_MS for start in month_starts), hours]))
         deltas = _sort_deltas(common)
         self._sweep_usage(_merge_deltas(deltas, usage), month_hours)
-        self.peak = int(self.peak_by_hour.max())
+        self.peak_hour = int(self.peak_by_hour.argmax())
+        self.peak = int(self.peak_by_hour[self.peak_hour])
         self._sweep_demand(_merge_deltas(deltas, demand), month_hours, loops)
         self._add_loops_to_hours(loops)
         self.seat_ms = int(self.seat_ms_by_hour.sum())
@@ -132,6 +144,8 @@ class FeatureTimeline:
     ) -> None:
         """Append the deltas of checkouts. A request that waited was in demand before its grant."""
         is_counted = new.is_request & (new.seats > 0)
+        if len(free := np.flatnonzero(new.is_request ^ is_counted)):
+            np.add.at(self.grants_by_hour, new.start[free] // HOUR_MS, 1)
         starts = _pack(new.start, new.seats, is_counted)
         if len(waited := np.flatnonzero((new.asked < new.start) & new.is_request)):
             self.waited += len(waited)
@@ -139,7 +153,7 @@ class FeatureTimeline:
             demand.append(_pack(new.asked[waited], new.seats[waited], is_counted[waited]))
             starts = np.delete(starts, waited)
         common += starts, _pack(new.end, -new.seats)
-        lingering = np.flatnonzero(~new.is_request)
+        lingering = np.flatnonzero(new.is_lingering)
         self.lingering_ms += int(new.seats[lingering] @ (new.end[lingering] - new.start[lingering]))
 
     def _sweep_usage(self, deltas: Integers, month_hours: Iterable[tuple[int, int]]) -> None:
@@ -148,7 +162,7 @@ class FeatureTimeline:
             month = _Sweep(deltas, first, after, level)
             self.peak_by_hour[first:after] = month.find_hourly_peaks()
             self.seat_ms_by_hour[first:after] = month.sum_hourly_seat_ms()
-            self.grants_by_hour[first:after] = month.count_hourly_requests()
+            self.grants_by_hour[first:after] += month.count_hourly_requests()
             level = month.final_level
 
     def _sweep_demand(
@@ -163,7 +177,8 @@ class FeatureTimeline:
             histogram.carried = month.find_carried_level()
             seats, requests = np.unique(month.list_request_levels(), return_counts=True)
             histogram.requests.update(dict(zip(seats.tolist(), requests.tolist(), strict=True)))
-            if len(rows := np.flatnonzero((loops.at >= month.begin) & (loops.at < month.end))):
+            is_demand = (loops.at >= month.begin) & (loops.at < month.end) & (loops.seats > 0)
+            if len(rows := np.flatnonzero(is_demand)):
                 levels = month.find_levels_at(loops.at[rows]) - loops.below[rows]
                 seats, which = np.unique(np.maximum(levels, loops.seats[rows]), return_inverse=True)
                 requests = sum_by_index(which, loops.times[rows], len(seats))
@@ -235,7 +250,7 @@ class _Sweep:
 def median_duration_ms(tables: UsageTables, feature: str) -> int:
     """Return a feature's median checkout duration, rounded down to whole seconds."""
     durations = list(map(_list_durations_s, tables.read_checkouts(feature)))
-    return _find_median_ms(durations, tables.read_loops(feature))
+    return _find_median_ms(durations, tables.read_loops(feature).times)
 
 
 def sum_by_index(indexes: Integers, values: Integers, length: int) -> Integers:
@@ -256,8 +271,27 @@ def _list_durations_s(checkouts: Checkouts) -> Integers:
     return checkouts.duration[checkouts.is_request] // 1000
 
 
-def _find_median_ms(durations_s: Sequence[Integers], loops: Loops) -> int:
-    brief = int(loops.times.sum())  # Each took less than a second.
+def _fill_in_product_medians(
+    usual_ms: Integers,
+    tables: UsageTables,
+    denials: Denials,
+    durations_s: Sequence[Integers],
+    clients: Sequence[Integers],
+    loops: Loops,
+) -> None:
+    """Set each denial's `usual_ms` to the median of its product, if that has been checked out."""
+    of_client = tables.product_index.of_client
+    products = [of_client[some] for some in clients]
+    denied, looped = of_client[denials.client], of_client[loops.client]
+    for product in np.unique(denied).tolist():
+        own = [some[of == product] for some, of in zip(durations_s, products, strict=True)]
+        brief = loops.times[looped == product]
+        if len(brief) or any(map(len, own)):
+            usual_ms[denied == product] = _find_median_ms(own, brief)
+
+
+def _find_median_ms(durations_s: Sequence[Integers], loop_times: Integers) -> int:
+    brief = int(loop_times.sum())  # Each took less than a second.
     total = sum(map(len, durations_s)) + brief
     if not total:
         return DEFAULT_DURATION_S * 1000

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 from itertools import repeat
+from typing import NamedTuple
 
 import numpy as np
+from msgspec import UNSET
 
 from licraft.reports.columns import Integers
 from licraft.reports.feature_timeline import HOUR_MS, sum_by_index
@@ -17,8 +19,17 @@ GroupingKey = Callable[[LoggedClient], str]
 NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
 
 
+class GroupHolds(NamedTuple):
+    """The seats that groups held from `start` to `end`, as parallel arrays."""
+
+    group: Integers
+    start: Integers
+    end: Integers
+    seats: Integers
+
+
 class GroupAggregator:
-    """An aggregator of usage by the name that `group_by` gives each client."""
+    """An aggregator of usage by product and by the name that `group_by` gives each client."""
 
     def __init__(
         self,
@@ -38,24 +49,30 @@ class GroupAggregator:
         spellings = [group_by(LoggedClient(who.user, who.host)) for who in used]
         if unify_names is not None:
             spellings = list(map(unify_names(set(spellings)).__getitem__, spellings))
-        self._names = sorted(set(spellings))
-        numbers = {name: number for number, name in enumerate(self._names)}
+        names = sorted(set(spellings))
+        numbers = {name: number for number, name in enumerate(names)}
+        products, of_client = tables.product_index
+        keys = np.fromiter(map(numbers.__getitem__, spellings), np.int64) * len(products)
         self._groups = np.zeros(len(requesters), np.int64)
-        """The index of `_names` for each client."""
-        self._groups[is_used] = list(map(numbers.__getitem__, spellings))
+        """The index of `_names` and `_products` for each client."""
+        keys, self._groups[is_used] = np.unique(keys + of_client[is_used], return_inverse=True)
+        self._names = [names[number] for number in (keys // len(products)).tolist()]
+        self._products = [products[number] or UNSET for number in (keys % len(products)).tolist()]
 
     def summarize_feature(self, feature: str, checkouts: Iterable[Checkouts]) -> Iterable[UsageRow]:
-        """Return a row for each group that has events of a feature, the heaviest usage first."""
+        """Return a row for each group and product with events of a feature, the heaviest first."""
         tables, groups, names = self._tables, self._groups, self._names
         denials, loops = tables.read_denials(feature), tables.read_loops(feature)
         denied = sum_by_index(groups[denials.client], denials.times, len(names))
         requests = sum_by_index(groups[loops.client], loops.times, len(names))
         seat_ms = sum_by_index(groups[loops.client], loops.seats * loops.held, len(names))
-        batches = [some._replace(client=groups[some.client]) for some in checkouts]
-        for some in batches:
-            np.add.at(requests, some.client, some.is_request.astype(np.int64))
-            np.add.at(seat_ms, some.client, some.seats * (some.end - some.start))
-        peaks = _find_peaks(batches, len(names), tables.length_ms)
+        batches = []
+        for some in checkouts:
+            group = groups[some.client]
+            np.add.at(requests, group, some.is_request.astype(np.int64))
+            np.add.at(seat_ms, group, some.seats * (some.end - some.start))
+            batches.append(GroupHolds(group, some.start, some.end, some.seats))
+        peaks = find_group_peaks(batches, len(names), tables.length_ms)
         listed = np.unique(groups[self._clients[feature]])
         hours = np.array([round(ms / HOUR_MS, 2) for ms in seat_ms[listed].tolist()])
         order = np.lexsort((-denied[listed], -requests[listed], -hours))  # Ties stay in name order.
@@ -68,11 +85,12 @@ class GroupAggregator:
             hours[order].tolist(),
             requests[listed].tolist(),
             denied[listed].tolist(),
+            map(self._products.__getitem__, listed.tolist()),
         )
 
 
-def _find_peaks(batches: list[Checkouts], group_count: int, length_ms: int) -> Integers:
-    """Return the most seats that each group had in use at once. `client` is the group.
+def find_group_peaks(batches: list[GroupHolds], group_count: int, length_ms: int) -> Integers:
+    """Return the most seats that each group had in use at once.
 
     Each delta is packed into one integer as group, time and change, and one running sum covers all
     groups, because the deltas of a group sum to zero. If the numbers of all groups do not fit into
@@ -86,7 +104,7 @@ def _find_peaks(batches: list[Checkouts], group_count: int, length_ms: int) -> I
     for first in range(0, group_count if zero else 0, per_pass):
         packed = []
         for some in batches:
-            group = some.client - first
+            group = some.group - first
             rows = (group >= 0) & (group < per_pass) if group_count > per_pass else slice(None)
             group, seats = group[rows] << group_shift, some.seats[rows]
             packed.append(group | some.start[rows] << time_shift | zero + seats)

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
 from html import escape
 
 from licraft.reports.csv_report import blank_unprintable
-from licraft.reports.recommendations import format_denial_counts, format_recommendation
+from licraft.reports.recommendations import format_denial_counts, format_recommendation, list_advice
 from licraft.reports.svg_chart import MAX_DAILY_BARS, Bar, render_bar_chart
 from licraft.reports.usage_model import (
+    DIRECT_USE,
     PERCENTILES,
+    PRODUCT_COLUMNS,
     FeatureUsage,
     MonthUsageRow,
     UsageReport,
+    list_products,
     optional_hour_columns,
     usage_row_cells,
 )
@@ -21,6 +24,7 @@ from licraft.reports.usage_model import (
 MAX_DETAILED_FEATURES = 100
 _DAYS = ("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
+_PRODUCT_HEAD = '<th style="text-align:left">'
 
 _STYLE = """
 :root { --paper: #fbfbf9; --ink: #1c2024; --soft: #5d666f; --line: #e4e5e1; --seat: 47 111 115;
@@ -104,9 +108,10 @@ def render_usage_html(report: UsageReport) -> str:
         "<p class=soft>With the seats under <b>For 99%</b>, 99 % of the requests would have been "
         "granted at once. This includes requests that waited or were denied for lack of "
         "seats.</p>",
+        *_render_products(report.features),
         *(_render_feature_section(use, begin) for use in used[:MAX_DETAILED_FEATURES]),
     ]
-    if report.by:
+    if report.by not in ("", "product"):
         heads = ["Feature", report.by.capitalize(), "Peak", "Seat-hours", "Requests", "Denied"]
         if report.by == "month":
             heads += ["Wanted", *(f"For {percent}%" for percent in PERCENTILES), "Licensed"]
@@ -114,16 +119,36 @@ def render_usage_html(report: UsageReport) -> str:
             (name, whose or "-", *rest)
             for name, whose, *rest in map(usage_row_cells, report.shares)
         ]
+        if any(share.product for share in report.shares):
+            heads.insert(2, "Product")
+            products = (share.product or "-" for share in report.shares)
+            rows = [(*row[:2], name, *row[2:]) for row, name in zip(rows, products, strict=True)]
         table = _render_table(heads, rows)
         parts.append(f"<section><h2>By {report.by}</h2>{table}</section>")
     return "\n".join(parts) + "\n</html>\n"
 
 
-def _render_purchase_list(features: Iterable[FeatureUsage]) -> list[str]:
+def _render_purchase_list(features: Sequence[FeatureUsage]) -> list[str]:
     """Render the list of purchase recommendations for features that have too few seats."""
-    short = [use for use in features if use.advice]
-    items = (f"<li><b>{_escape_text(use.feature)}</b>: {_escape_text(use.advice)}" for use in short)
-    return [f"<ul class=buy>{''.join(items)}</ul>"] if short else []
+    advice = list_advice(features)
+    items = (f"<li><b>{_escape_text(name)}</b>: {_escape_text(text)}" for name, text in advice)
+    return [f"<ul class=buy>{''.join(items)}</ul>"] if advice else []
+
+
+def _render_products(features: Iterable[FeatureUsage]) -> list[str]:
+    rows = [
+        (feature, row.product or DIRECT_USE, *(get(row) for get in PRODUCT_COLUMNS.values()))
+        for feature, row in list_products(features)
+    ]
+    if not rows:
+        return []
+    return [
+        "<section><h2>By product</h2>",
+        _render_table(("Feature", "Product", *PRODUCT_COLUMNS), rows),
+        "<p class=soft>These units are included in the table above. <b>At peak</b> is a product's "
+        "part of the feature's peak. <b>At cap</b> counts the requests that the product's cap held "
+        "up. <b>Unmet</b> is the units that requests waited for or were denied.</p></section>",
+    ]
 
 
 def _render_feature_section(use: FeatureUsage, begin: datetime) -> str:
@@ -137,10 +162,13 @@ def _render_feature_section(use: FeatureUsage, begin: datetime) -> str:
 
 def _render_demand_chart(use: FeatureUsage, begin: datetime) -> str:
     """Render a chart of the demand per month, or per day if the period is short."""
+    seats = "units" if use.products else "seats"
     if len(use.days) > MAX_DAILY_BARS:
         bars = [_make_month_bar(month, first=month is use.months[0]) for month in use.months]
-        about = "Seats that would have been enough for 99 % of the requests in each month"
-        shortfall_label, there = "shortfall beyond the licensed seats", "licensed"
+        about = (
+            f"{seats.title()} that would have been enough for 99 % of the requests in each month"
+        )
+        shortfall_label, there = f"shortfall beyond the licensed {seats}", "licensed"
     else:
         days = [begin + timedelta(days=number) for number in range(len(use.days))]
         bars = [
@@ -153,8 +181,8 @@ def _render_demand_chart(use: FeatureUsage, begin: datetime) -> str:
             )
             for day, peak, wanted in zip(days, use.days, use.wanted_days, strict=True)
         ]
-        about = "The most seats in use on each day"
-        shortfall_label, there = "additional seats queued for or denied", "in service today"
+        about = f"The most {seats} in use on each day"
+        shortfall_label, there = f"additional {seats} queued for or denied", "in service today"
     key = f"<span class=use></span>{about}"
     if any(bar.shortfall for bar in bars):
         key += f" <span class=lack></span>{shortfall_label}"
@@ -190,7 +218,8 @@ def _render_week_heat_map(use: FeatureUsage) -> str:
         rows.append(f"<tr><th>{name}</th>{cells}</tr>")
     hours = "".join(f"<th>{hour}</th>" for hour in range(24))
     return (
-        "<div class=wide><table class=week><caption>Seats in use on average, by hour</caption>"
+        "<div class=wide><table class=week>"
+        f"<caption>{'Units' if use.products else 'Seats'} in use on average, by hour</caption>"
         f"<tr><th></th>{hours}</tr>{''.join(rows)}</table></div>"
     )
 
@@ -204,7 +233,10 @@ def _format_compact_number(mean: float) -> str:
 
 
 def _render_table(heads: Iterable[str], rows: Iterable[tuple[object, ...]]) -> str:
-    head = "".join(f"<th>{_escape_text(text)}</th>" for text in heads)
+    head = "".join(
+        f"{_PRODUCT_HEAD if text == 'Product' else '<th>'}{_escape_text(text)}</th>"
+        for text in heads
+    )
     body = "".join(f"<tr>{''.join(map(_render_cell, row))}</tr>" for row in rows)
     return (
         f"<div class=wide><table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table></div>"

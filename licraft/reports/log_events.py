@@ -21,6 +21,8 @@ LOOP_WINDOW_MS = 10_000
 The windows are aligned to the Unix epoch.
 """
 END_KINDS = ("returned", "expired", "revoked")
+CAP_REACHED = "cap_reached"
+"""The reason that reports give for a denial at a product's cap, which more units do not prevent."""
 _MAX_NUMBER = 2**31
 """Larger numbers are damage, and would overflow the 64-bit sums of a report."""
 _PAGE = 4096
@@ -32,6 +34,13 @@ class LoggedClient(Struct, gc=False):
     user: str = ""
     host: str = ""
     app: str = ""
+
+
+class LoggedProduct(Struct, gc=False):
+    """The product that an event's units pay for, and the number of its seats."""
+
+    feature: str
+    count: Annotated[int, Meta(ge=0, le=MAX_SEATS)] = 0
 
 
 class UsageEvent(Struct, gc=False, omit_defaults=True):
@@ -54,6 +63,22 @@ class UsageEvent(Struct, gc=False, omit_defaults=True):
     times: Annotated[int, Meta(ge=1, le=_MAX_NUMBER)] = 1
     licensed: dict[str, SeatChange] | None = None
     asker: str = ""
+    product: LoggedProduct | None = None
+    previous: Annotated[int, Meta(ge=0, le=MAX_SEATS)] = 0
+    at_cap: bool = False
+
+    @property
+    def changes_running_checkout(self) -> bool:
+        """Whether a checkout was repriced, moved, or taken offline."""
+        return self.kind in ("repriced", "moved", "adopted") or (
+            self.kind == "offline" and not self.reason
+        )
+
+    def concerns(self, feature: str) -> bool:
+        """Return whether `feature` is the event's feature or its product."""
+        return feature == self.feature or (
+            self.product is not None and feature == self.product.feature
+        )
 
 
 @dataclass(frozen=True, slots=True)

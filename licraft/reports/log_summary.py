@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from msgspec import Struct
 
-SUMMARY_VERSION = 1
+SUMMARY_VERSION = 2
 """Increment this whenever the same events would get a different summary, also through a change of
 `UsageEvent`. Stored summaries of any other version are rebuilt.
 """
@@ -53,7 +53,11 @@ class LogSummary(Struct, array_like=True):
     """The earliest time of an event or of a denied request."""
     last_ms: int
     clients: bytes
-    """Compressed lines of `[user, host, asker]` in JSON. Column `client` is a line number."""
+    """Compressed lines of `[user, host, asker]` in JSON. Column `client` is a line number.
+
+    For units, a line also has the product and whether the request was held up by its cap. Logs
+    without products therefore need no further columns.
+    """
     grants: Table
     """One row per grant, with the columns `client`, `start`, `duration`, `wait`, `count`,
     `is_paired` and `is_request` (false for lingering seats).
@@ -86,6 +90,8 @@ class LogSummary(Struct, array_like=True):
     """The columns are those of `open_grants`, without `row`."""
     has_gaps: bool
     """Whether there is a `missed` event."""
+    products: list[tuple[str, str]]
+    """Each counted feature with each of its products that has an event."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from operator import itemgetter
 from statistics import correlation, linear_regression
 from typing import NamedTuple
 
-from licraft.reports.usage_model import FeatureUsage
+from licraft.reports.usage_model import FeatureUsage, list_products
+from licraft.schema.usage_report import ProductUsage
 
 MIN_REQUESTS, MIN_DAYS = 100, 7
 """With fewer requests or days than this, a report makes no purchase recommendation."""
 _MONTH_DAYS = 31
 _TREND_MONTHS, _STEADY = 6, 0.7
 """The minimum number of months, and correlation of demand with time, for reporting growth."""
+_MAX_NAMED_PRODUCTS = 3
 
 
 class PeriodDemand(NamedTuple):
@@ -43,10 +46,11 @@ def recommend_purchase(
     months: Sequence[PeriodDemand],
     days: int,
     in_service: int | None = None,
+    products: Sequence[ProductUsage] = (),
 ) -> tuple[int | None, str]:
     """Return how many seats to buy to cover the busiest month, with an explanation.
 
-    The number is None if there is too little data.
+    The number is None if there is too little data. `products` are those of a counted feature.
     """
     if licensed is None:
         return None, ""
@@ -57,24 +61,70 @@ def recommend_purchase(
         too_few = "less than a week is too short"
     elif busiest.requests < MIN_REQUESTS:
         too_few = f"fewer than {MIN_REQUESTS} requests are too few"
-    have = f"you have {_format_seats(licensed)}"
+    have = f"you have {_format_seats(licensed, products)}"
+    purpose = _describe_products_in_need(products)
     if in_service not in (None, licensed):  # An overdraft, for example. Tables show `in_service`.
         have += f" licensed ({in_service:,} in service)"
     if too_few:
-        sentence = f"{have}, and {busiest.enough:,} were needed; {too_few} to say how many to buy"
+        extra = f", the extra {shortfall:,}{purpose}" if purpose else ""
+        sentence = (
+            f"{have}, and {busiest.enough:,} were needed{extra}; {too_few} to say how many to buy"
+        )
         return None, sentence if shortfall else ""
     sentence = (
         f"{have}; {busiest.enough:,} would have been enough {busiest.when}: buy {shortfall:,}"
-    )
+    ) + purpose
     more = estimate_yearly_growth(months)
     if not more or busiest.enough + more <= licensed:
         return shortfall, sentence if shortfall else ""
     needed = busiest.enough + more
     trend = (
-        f"demand grows by {_format_seats(more)} a year: at that rate you need {needed:,} next year,"
-        f" so buy {needed - licensed:,}{' in total' if shortfall else ''} by then"
+        f"demand grows by {_format_seats(more, products)} a year: at that rate you need {needed:,} "
+        f"next year, so buy {needed - licensed:,}{' in total' if shortfall else ''} by then"
     )
     return shortfall, f"{sentence}; {trend}" if shortfall else f"{have}, enough so far; {trend}"
+
+
+def rank_products_in_need(products: Sequence[ProductUsage]) -> dict[str, int]:
+    """Return the products that are short of units, with their unmet demand, the largest first.
+
+    If no request ran short, for example thanks to an overdraft, return their units at the peak.
+    """
+    units = {row.product: row.unmet for row in products if row.unmet} or {
+        row.product: row.at_peak for row in products if row.at_peak
+    }
+    return dict(sorted(units.items(), key=itemgetter(1), reverse=True))
+
+
+def _describe_products_in_need(products: Sequence[ProductUsage]) -> str:
+    """Return a text such as ` for sim (80% of the unmet demand) and mesh (20%)`, or ""."""
+    units = rank_products_in_need(products)
+    parts = [name or "direct checkouts" for name in units][:_MAX_NAMED_PRODUCTS]
+    if len(parts) < 2:
+        return f" for {parts[0]}" if parts else ""
+    whole = "the unmet demand" if any(row.unmet for row in products) else "the peak"
+    for number, own in zip(range(len(parts)), units.values(), strict=False):
+        percent = round(100 * own / sum(units.values())) or "<1"
+        parts[number] += f" ({percent}%)" if number else f" ({percent}% of {whole})"
+    if len(units) > len(parts):
+        parts.append(f"{len(units) - len(parts)} more")
+    return f" for {', '.join(parts[:-1])} and {parts[-1]}"
+
+
+def format_cap_advice(capped: int) -> str:
+    """Return the advice for a product whose cap held up `capped` requests, if there were any."""
+    if not capped:
+        return ""
+    requests = "1 request" if capped == 1 else f"{capped:,} requests"
+    return f"its cap held up {requests}; more units do not help, so ask the vendor for a higher cap"
+
+
+def list_advice(features: Sequence[FeatureUsage]) -> list[tuple[str, str]]:
+    """Return the name and the advice of each feature and product that has any."""
+    return [
+        *((use.feature, use.advice) for use in features if use.advice),
+        *((row.product, row.advice) for _, row in list_products(features) if row.advice),
+    ]
 
 
 def estimate_yearly_growth(months: Sequence[PeriodDemand]) -> int:
@@ -96,10 +146,13 @@ def format_recommendation(use: FeatureUsage) -> str:
     """Return a short recommendation on how many seats of one feature to license."""
     if use.advice:
         return f"{use.advice[0].upper()}{use.advice[1:]}."
+    products = use.products or ()
+    if products and use.requests and not use.enough["100"]:
+        return "Its checkouts cost no units."
     if not use.enough["100"]:
         return "Nobody used it." if not use.denied else "Nobody got a seat."
     enough = use.enough["99"]
-    sentence = f"{_format_seats(enough)} would have served 99 % of the requests at once"
+    sentence = f"{_format_seats(enough, products)} would have served 99 % of the requests at once"
     if use.seats is None:
         return f"{sentence}."
     if enough > use.seats:
@@ -107,7 +160,7 @@ def format_recommendation(use: FeatureUsage) -> str:
     if use.idle:
         return f"{sentence}. {use.idle} of the {use.seats} in service were never used."
     return (
-        f"{sentence}. {_format_seats(use.seats)} are in service."
+        f"{sentence}. {_format_seats(use.seats, products)} are in service."
         if use.seats != 1
         else f"{sentence}."
     )
@@ -120,5 +173,5 @@ def format_denial_counts(use: FeatureUsage) -> str:
     )
 
 
-def _format_seats(count: int) -> str:
-    return "1 seat" if count == 1 else f"{count:,} seats"
+def _format_seats(count: int, products: Sequence[ProductUsage]) -> str:
+    return f"{count:,} {'unit' if products else 'seat'}{'' if count == 1 else 's'}"

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from licraft.reports.columns import encode_id_set, encode_rows, encode_table, hash_id
-from licraft.reports.log_events import END_KINDS, LoggedClient, UsageEvent, unix_ms
+from licraft.reports.log_events import CAP_REACHED, END_KINDS, LoggedClient, UsageEvent, unix_ms
 from licraft.reports.log_summary import LogSummary
 from licraft.schema.events import LINGERING
 
@@ -26,7 +26,7 @@ A shorter delay is just the time that a server takes to borrow seats from a peer
 DENIAL_DELAY_S = 3.0
 """The delay after which a denial is logged, if no server has granted the request by then."""
 
-_CHANGES = ("moved", "adopted", "offline")
+_CHANGES = ("moved", "adopted", "offline", "repriced")
 _POOL_EVENTS = ("server", "reclaimed", "license", "missed")
 _NOBODY = LoggedClient()
 _EARLIEST = datetime.min.replace(tzinfo=UTC)
@@ -36,6 +36,7 @@ _END_COLUMNS = ("id", "place", "time", "line")
 _DENIAL_COLUMNS = ("client", "asked", "count", "times", "reason", "next_grant", "number")
 _LOOP_COLUMNS = ("client", "at", "count", "times", "held", "below")
 _Rows = defaultdict[str, list[tuple[int, ...]]]
+_ClientLine = tuple[str, str, str] | tuple[str, str, str, str, bool]
 
 
 class _Pairing(NamedTuple):
@@ -54,25 +55,28 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
     The checkouts with `replay_ids` are kept as events.
     """
     ends, others, open_grants, early_ends = _pair_events(events, replay_ids)
-    clients = defaultdict[tuple[str, str, str], int](count().__next__)
+    clients = defaultdict[_ClientLine, int](count().__next__)
     reasons = defaultdict[str, int](count().__next__)
     grants, denials, loops = _Rows(list), _Rows(list), _Rows(list)
     messages: list[tuple[str, str]] = []
     open_rows: dict[str, int] = {}
+    products = {(line.feature, line.product.feature) for line in events if line.product}
     first_ms = unix_ms(min(map(attrgetter("time"), events)))
     for line in events:
         kind = line.kind
         if kind not in ("granted", "denied", "summed"):
             continue
         who, at = line.client or _NOBODY, unix_ms(line.time)
-        client = clients[who.user, who.host, line.asker]
+        if line.product is None:
+            client = clients[who.user, who.host, line.asker]
+        else:
+            client = clients[who.user, who.host, line.asker, line.product.feature, is_capped(line)]
         if kind == "denied":
             asked = at - int((line.seconds + DENIAL_DELAY_S) * 1000)
             first_ms = min(first_ms, asked)
             order = len(grants.get(line.feature, ())), len(messages)
-            denials[line.feature].append(
-                (client, asked, line.count, line.times, reasons[line.reason], *order)
-            )
+            reason = reasons[CAP_REACHED if is_capped(line) else line.reason]
+            denials[line.feature].append((client, asked, line.count, line.times, reason, *order))
             messages.append((line.text, line.help))
         elif kind == "summed":
             held_ms = round(line.seconds * 1000)
@@ -112,12 +116,18 @@ def summarize_events(events: Sequence[UsageEvent], replay_ids: Container[str] = 
         open_grants=encode_rows((*_END_COLUMNS, "row"), open_edge),
         early_ends=encode_rows(_END_COLUMNS, early_edge),
         has_gaps=any(line.kind == "missed" for line in others),
+        products=sorted(products),
     )
 
 
 def wait_ms(grant: UsageEvent) -> int:
-    """Return how long a request waited for its grant."""
-    return int(grant.seconds * 1000) if grant.seconds >= MIN_WAIT_S else 0
+    """Return how long a request waited for seats. A wait at a product's cap does not count."""
+    return int(grant.seconds * 1000) if grant.seconds >= MIN_WAIT_S and not grant.at_cap else 0
+
+
+def is_capped(line: UsageEvent) -> bool:
+    """Return whether a request was denied, or had to wait, because of its product's cap."""
+    return line.at_cap and (line.kind == "denied" or line.seconds >= MIN_WAIT_S)
 
 
 def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _Pairing:
@@ -137,8 +147,8 @@ def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _P
     reclaim_time = _EARLIEST
     # Reports date the checkouts that a server lost by the last activity before its outage.
     last_activity: dict[str, int] = {}
-    # Reports say whether the log has any checkouts of a feature, and whether it has names.
-    examples: dict[tuple[str, bool], int] = {}
+    # Reports say whether the log has any checkouts of a feature or product, and any names.
+    examples: dict[tuple[str, str, bool], int] = {}
     for number, line in enumerate(events):
         kind, id = line.kind, line.checkout
         if kind == "granted":
@@ -158,13 +168,13 @@ def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _P
                 and id not in replay_ids
             ):
                 ends[id] = line
-                examples[line.feature, _has_names(grant)] = number
+                examples[_example_key(grant)] = number
             elif granted == pool_event_number == -1 and kind != "expired" and id not in early_ends:
                 early_ends.add(id)
             else:
                 irregular.add(id)
         elif kind == "summed":
-            last_activity[line.feature] = examples[line.feature, _has_names(line)] = number
+            last_activity[line.feature] = examples[_example_key(line)] = number
         elif kind in _CHANGES:
             irregular.add(id)
         elif kind in _POOL_EVENTS:
@@ -181,7 +191,7 @@ def _pair_events(events: Sequence[UsageEvent], replay_ids: Container[str]) -> _P
         if grants[id] > pool_event_number and events[grants[id]].time >= reclaim_time
     }
     numbers = sorted(map(grants.__getitem__, open_grants), reverse=True)
-    examples = {(events[n].feature, _has_names(events[n])): n for n in numbers} | examples
+    examples = {_example_key(events[n]): n for n in numbers} | examples
     kept.update(last_activity.values(), examples.values())
     irregular.update(events[number].checkout for number in kept)
     for id in irregular:
@@ -204,9 +214,9 @@ def _drop_unused_fields(line: UsageEvent) -> UsageEvent:
     return line if line.kind == "missed" else msgspec.structs.replace(line, text="", help="")
 
 
-def _has_names(line: UsageEvent) -> bool:
+def _example_key(line: UsageEvent) -> tuple[str, str, bool]:
     who = line.client or _NOBODY
-    return bool(who.user or who.host)
+    return line.feature, line.product.feature if line.product else "", bool(who.user or who.host)
 
 
 def _compress_lines(values: Iterable[object]) -> bytes:

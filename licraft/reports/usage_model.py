@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
+
+from licraft.schema.usage_report import ProductUsage
 
 PERCENTILES = (95, 99, 100)
 """The percentages of requests for which a report states how many seats would have sufficed."""
 
 
 class UsageRow(Struct):
-    """The usage of one feature by one user, host or group, or in one hour of the day."""
+    """The usage of one feature by one user, host or group, or in one hour of the day.
+
+    If there is a `product`, the row covers only the units that were paid for it.
+    """
 
     feature: str
     name: str
@@ -19,6 +24,7 @@ class UsageRow(Struct):
     seat_hours: float
     requests: int
     denied: int
+    product: str | UnsetType = UNSET
 
 
 class MonthUsageRow(UsageRow):
@@ -61,6 +67,9 @@ class FeatureUsage(Struct):
     * `needed` is the number of seats needed for 99% of the requests in the busiest month.
     * `buy` is the shortfall, or None if there is too little data. `advice` puts it in words.
     * `growth` is the yearly growth of demand in seats, if the growth is steady.
+
+    The seats of a counted feature are units, and `products` breaks its figures down. If there are
+    too few units, `needed_for` lists the products that need more, the neediest first.
     """
 
     feature: str
@@ -84,6 +93,28 @@ class FeatureUsage(Struct):
     wanted_days: list[int] = []
     needed: int = 0
     growth: int = 0
+    products: list[ProductUsage] | UnsetType = UNSET
+    needed_for: list[str] | UnsetType = UNSET
+
+
+PRODUCT_COLUMNS: dict[str, Callable[[ProductUsage], float]] = {
+    "Peak": lambda row: row.peak,
+    "At peak": lambda row: row.at_peak,
+    "Unit-hours": lambda row: row.unit_hours,
+    "Requests": lambda row: row.requests,
+    "Waited": lambda row: row.waited,
+    "Denied": lambda row: row.denied,
+    "At cap": lambda row: row.capped,
+    "Unmet": lambda row: row.unmet,
+}
+"""The numeric columns of a table of products."""
+DIRECT_USE = "(direct)"
+"""What a table of products calls the checkouts of the counted feature itself."""
+
+
+def list_products(features: Iterable[FeatureUsage]) -> list[tuple[str, ProductUsage]]:
+    """Return the products of all features, each with the name of its counted feature."""
+    return [(use.feature, row) for use in features for row in use.products or ()]
 
 
 def optional_hour_columns(

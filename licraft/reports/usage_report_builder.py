@@ -2,7 +2,7 @@
 
 There is one computation: events that have no stored summary are summarized first. The rows of each
 summary go to `UsageTables`. Its other events are replayed here, which adds the checkouts that span
-several summaries, moved between servers, or have no recorded start or end.
+several summaries, moved between servers, were repriced, or have no recorded start or end.
 """
 
 from __future__ import annotations
@@ -10,16 +10,18 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import chain, islice, pairwise
 from operator import itemgetter
+
+from msgspec import UNSET
 
 from licraft.reports.aggregation import CalendarAggregator
 from licraft.reports.denied_demand import DeniedDemandEstimator
 from licraft.reports.feature_timeline import FeatureTimeline, median_duration_ms
 from licraft.reports.group_usage import GroupAggregator, GroupingKey, NameUnifier
-from licraft.reports.license_history import LicenseChangeLog
+from licraft.reports.license_history import LicenseChangeLog, LicensedSeatHistory
 from licraft.reports.log_events import END_KINDS, CurrentCheckouts, UsageEvent, unix_ms
 from licraft.reports.log_replay import (
     BATCH_EVENTS,
@@ -29,6 +31,8 @@ from licraft.reports.log_replay import (
 )
 from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
+from licraft.reports.product_usage import summarize_products
+from licraft.reports.repricing import RepricingLog
 from licraft.reports.summarizer import summarize_events, wait_ms
 from licraft.reports.usage_model import UsageReport, UsageRow
 from licraft.reports.usage_tables import Checkouts, UsageTables
@@ -51,8 +55,11 @@ class UsageReportBuilder:
         group_by: GroupingKey | None = None,
         held: CurrentCheckouts | None = None,
         unify_names: NameUnifier | None = None,
+        product: str = "",
     ) -> None:
-        """Set up a report for one `feature`, or for all features.
+        """Set up a report for one `feature`, for one `product`, or for all features.
+
+        The report for a product has the features that pay for it, and its own seats if it has any.
 
         `group_by` returns the name under which a client's usage is totaled, such as its user name.
         `unify_names` maps different spellings of a name to one. `held` gives the checkouts that the
@@ -61,6 +68,7 @@ class UsageReportBuilder:
         self._period = period
         self._begin_ms = period.begin_ms
         self._feature = feature
+        self._product = product
         self._group_by = group_by
         self._unify_names = unify_names
         self._held = held
@@ -68,6 +76,7 @@ class UsageReportBuilder:
         self._ended: set[str] = set()
         self._open: dict[str, UsageEvent] = {}
         """The grants whose end has not been seen yet. Offline checkouts have no server."""
+        self._repricings = RepricingLog()
         self._offline: dict[str, int] = {}
         """The time at which each offline checkout went offline."""
         self._offline_ms: Counter[str] = Counter()
@@ -86,6 +95,18 @@ class UsageReportBuilder:
         self._missing = 0
         self.gaps: list[str] = []
         """The report notes that describe gaps in the log."""
+        for line in self._held_checkouts.values():
+            if line.product is not None:
+                self.tables.products[line.feature].add(line.product.feature)
+
+    @property
+    def is_feature_a_product(self) -> bool:
+        """Whether the selected `feature` has turned out to be a product.
+
+        The report must then be started again with `product`, because it needs the events of the
+        counted features, which have been skipped.
+        """
+        return any(self._feature in names for names in self.tables.products.values())
 
     def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
         """Process events in approximate time order, and return the time of the last one."""
@@ -99,13 +120,13 @@ class UsageReportBuilder:
                 events = batch[first:after]
                 ids = {line.checkout for line in events}
                 known = (self._open.keys() & ids) | (self._held_checkouts.keys() & ids)
-                summary = summarize_events(events, known)
+                summary = summarize_events(events, known | (self._repricings.ids & ids))
                 self.process_summary(summary, decode_other_events(summary), NO_CHECKOUTS)
         return last
 
     def list_tracked_ids(self) -> Iterable[str]:
         """Return the IDs of the checkouts that are open in the log or held in the pool."""
-        return chain(self._open, self._held_checkouts)
+        return chain(self._open, self._held_checkouts, self._repricings.ids)
 
     def can_use_summary(self, summary: LogSummary) -> bool:
         """Return whether the report can do without the events of a summary's plain checkouts."""
@@ -152,6 +173,8 @@ class UsageReportBuilder:
         estimator = DeniedDemandEstimator(self.tables)
         used = [name for name in self.tables.features if self._is_selected(name)]
         names = sorted({*used, *(name for name in seats if self._feature in ("", name))})
+        if product := self._product:
+            names = [n for n in names if product in (n, *self.tables.products.get(n, ()))]
         features = []
         shares: list[UsageRow] = []
         groups = None
@@ -159,16 +182,28 @@ class UsageReportBuilder:
             groups = GroupAggregator(self.tables, names, self._group_by, self._unify_names)
         for name in names:
             checkouts: Iterable[Checkouts] = self.tables.read_checkouts(name)
+            only = "" if name == product else product
             if groups is not None:
                 checkouts = list(checkouts)
-                shares += groups.summarize_feature(name, checkouts)
+                rows = groups.summarize_feature(name, checkouts)
+                shares += (row for row in rows if row.product == only) if only else rows
             use = FeatureTimeline(self.tables, name, checkouts, calendar.month_starts_ms, estimator)
             history = self.licensed.history_for(name, licensed.get(name))
-            offline_ms = self._offline_ms[name]
+            products = []
+            if name in self.tables.products:
+                busiest = calendar.find_busiest_time(use)
+                products = summarize_products(self.tables, name, use, busiest)
             features.append(
-                calendar.summarize_feature(name, use, seats.get(name), history, offline_ms)
+                calendar.summarize_feature(
+                    name, use, seats.get(name), history, self._offline_ms[name], products
+                )
             )
-            if by == "hour":
+            if only:
+                features[-1].products = [row for row in products if row.product == only] or UNSET
+                notes.append(f"{only} is paid with {name}, whose totals include all its products")
+            if only and by in ("hour", "month"):
+                shares += self._summarize_product_by_time(name, by, calendar, estimator, history)
+            elif by == "hour":
                 shares += calendar.summarize_by_hour(name, use)
             elif by == "month":
                 shares += features[-1].months
@@ -187,6 +222,27 @@ class UsageReportBuilder:
             features,
             shares,
         )
+
+    def _summarize_product_by_time(
+        self,
+        feature: str,
+        by: str,
+        calendar: CalendarAggregator,
+        estimator: DeniedDemandEstimator,
+        history: LicensedSeatHistory,
+    ) -> Sequence[UsageRow]:
+        """Return the selected product's part of a feature's usage, by hour or by month."""
+        tables, product = self.tables, self._product
+        own = tables.read_checkouts(feature, product)
+        use = FeatureTimeline(tables, feature, own, calendar.month_starts_ms, estimator, product)
+        rows: Sequence[UsageRow] = (
+            calendar.summarize_by_hour(feature, use)
+            if by == "hour"
+            else calendar.summarize_by_month(feature, use, history)
+        )
+        for row in rows:
+            row.product = product
+        return rows
 
     # -- event handlers -----------------------------------------------------------------------
 
@@ -208,7 +264,7 @@ class UsageReportBuilder:
         if grant is not None:
             self._close_checkout(grant, end)
         else:
-            self.tables.add_checkout(line, end - int(line.seconds * 1000), end)
+            self._add_checkout(line, end - int(line.seconds * 1000), end, 0)
 
     def _process_duplicate_grant(self, known: UsageEvent, line: UsageEvent) -> None:
         """Process a grant for a checkout ID that is already open."""
@@ -218,6 +274,8 @@ class UsageReportBuilder:
             line.server = known.server
 
     def _dispatch_event_by_kind(self, line: UsageEvent, now: int) -> None:
+        if line.product is not None and line.changes_running_checkout:
+            self._repricings.record_event(line)
         if line.kind in ("moved", "adopted"):
             self._process_checkout_move(line)
         elif line.kind == "server" and self._last_activity is not None:
@@ -267,11 +325,21 @@ class UsageReportBuilder:
 
     def _close_checkout(self, grant: UsageEvent, end: int) -> None:
         """Add a checkout that has ended to the statistics."""
+        start = self._ms_since_period_start(grant.time)
+        seats = self._add_checkout(grant, start, end, wait_ms(grant))
         if (since := self._offline.pop(grant.checkout, None)) is not None:
             offline_ms = min(end, self.tables.length_ms) - max(since, 0)
-            self._offline_ms[grant.feature] += grant.count * max(0, offline_ms)
-        start = self._ms_since_period_start(grant.time)
-        self.tables.add_checkout(grant, start, end, wait_ms(grant))
+            self._offline_ms[grant.feature] += seats * max(0, offline_ms)
+
+    def _add_checkout(self, line: UsageEvent, start: int, end: int, waited_ms: int) -> int:
+        """Add a checkout to the tables, and return the seats that it held last."""
+        if line.product is None:
+            self.tables.add_checkout(line, start, end, waited_ms)
+            return line.count
+        steps = self._repricings.take_steps(line, self._begin_ms + start)
+        relative = [(step.since_ms - self._begin_ms, step.units) for step in steps]
+        self.tables.add_priced_checkout(line, relative, end, waited_ms)
+        return steps[-1].units
 
     def _close_checkouts_with_lost_end(self) -> None:
         """Close checkouts whose end was not logged.

@@ -51,7 +51,7 @@ class UsageSummaryBuilder:
         return [
             self._summarize_feature(use, history(use.feature, use.licensed))
             for use in report.features
-            if use.seats is not None or use.enough["100"]
+            if use.seats is not None or use.enough["100"] or use.products
         ]
 
     def _summarize_feature(self, use: FeatureUsage, history: LicensedSeatHistory) -> FeatureNeed:
@@ -77,6 +77,8 @@ class UsageSummaryBuilder:
             wanted_steps=wanted,
             enough_steps=enough,
             growth=use.growth,
+            products=use.products,
+            needed_for=use.needed_for,
         )
 
     def _is_license_a_week_old(self, history: LicensedSeatHistory) -> bool:

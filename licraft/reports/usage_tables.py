@@ -10,8 +10,9 @@ from array import array
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import count, islice
-from typing import NamedTuple
+from functools import cached_property
+from itertools import count, islice, pairwise
+from typing import NamedTuple, TypeVar
 
 import msgspec
 import numpy as np
@@ -22,6 +23,7 @@ from licraft.reports.log_events import LoggedClient, UsageEvent
 from licraft.reports.log_replay import SpanningCheckouts
 from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
+from licraft.reports.summarizer import is_capped
 from licraft.schema.events import LINGERING
 
 _BATCH_ROWS = 32_768
@@ -32,11 +34,24 @@ _NOBODY = LoggedClient()
 
 
 class Requester(NamedTuple):
-    """Who requested seats. In a log without names, `asker` may hold a pseudonym."""
+    """Who requested seats, and for what. In a log without names, `asker` may hold a pseudonym."""
 
     user: str
     host: str
     asker: str
+    product: str = ""
+    is_capped: bool = False
+    """Whether the request was denied, or had to wait, because of the product's cap."""
+
+
+class ProductIndex(NamedTuple):
+    """The sorted `names` of all products, and the index of each client's product.
+
+    The first name is "", which stands for checkouts without a product.
+    """
+
+    names: list[str]
+    of_client: Integers
 
 
 _decode_requesters = msgspec.json.Decoder(Requester).decode_lines
@@ -56,7 +71,9 @@ class Checkouts(NamedTuple):
     duration: Integers
     """The whole duration, including any time outside the period."""
     is_request: NDArray[np.bool_]
-    """False for lingering seats, which are in use without having been requested."""
+    """False for lingering seats, and for the later steps of a checkout that was repriced."""
+    is_lingering: NDArray[np.bool_]
+    """Whether the seats, if there are any, are in use without having been requested."""
 
 
 class Denials(NamedTuple):
@@ -92,6 +109,9 @@ class Loops(NamedTuple):
     below: Integers
 
 
+_Rows = TypeVar("_Rows", Checkouts, Denials, Loops)
+
+
 @dataclass(slots=True)
 class _Part:
     """The tables of one summary."""
@@ -113,6 +133,8 @@ class UsageTables:
         self.begin_ms = period.begin_ms
         self.features: set[str] = set()
         """The features that have rows, in or outside the period."""
+        self.products = defaultdict[str, set[str]](set)
+        """The products of each counted feature that have events, in or outside the period."""
         self.reasons = defaultdict[str, int](count().__next__)
         """The number of each denial reason."""
         self._clients = defaultdict[bytes, int](count().__next__)
@@ -125,6 +147,10 @@ class UsageTables:
         self._next_part = 0
         self._denial_count = 0
         self._replayed = defaultdict[str, "array[int]"](lambda: array("q"))
+        self._steps = defaultdict[str, "array[int]"](lambda: array("q"))
+        """Like `_replayed`, with a row for each step of a product's checkout. The last two columns
+        are the duration of the whole checkout, and whether it is lingering.
+        """
 
     def add_summary(self, summary: LogSummary, spanning: SpanningCheckouts) -> None:
         """Add the rows of the next summary in log order, with the ends of `spanning` checkouts."""
@@ -140,6 +166,8 @@ class UsageTables:
         self._parts.append(_Part(readers, self._denial_count, summary.denial_messages))
         self._denial_count += sum(summary.denials.rows_by_feature.values())
         self.features.update(*(table.rows_by_feature for table in tables.values()))
+        for feature, product in summary.products:
+            self.products[feature].add(product)
         if summary.first_ms < self.begin_ms + self.length_ms:
             last_ms = summary.last_ms + int(spanning.duration.max(initial=0))
             if self._in_period or last_ms >= self.begin_ms:
@@ -148,13 +176,44 @@ class UsageTables:
 
     def add_checkout(self, grant: UsageEvent, start: int, end: int, wait_ms: int = 0) -> None:
         """Add a checkout that was reconstructed by replaying events."""
-        who = grant.client or _NOBODY
-        client = self._clients[msgspec.json.encode((who.user, who.host, ""))]
-        is_request = not grant.checkout.startswith(LINGERING)
-        self.features.add(grant.feature)
+        client, is_request = self._add_client(grant), not grant.checkout.startswith(LINGERING)
         self._replayed[grant.feature].extend(
             (client, start, max(0, end - start), wait_ms, grant.count, True, is_request)
         )
+
+    def add_priced_checkout(
+        self, grant: UsageEvent, steps: Sequence[tuple[int, int]], end: int, wait_ms: int
+    ) -> None:
+        """Add a replayed checkout of a product. Each step is a time and the units from then on."""
+        client, is_lingering = self._add_client(grant), grant.checkout.startswith(LINGERING)
+        rows, start = self._steps[grant.feature], steps[0][0]
+        whole = max(0, end - start), is_lingering
+        # The request is the step in which the period begins, or else the first.
+        first = max((n for n, (since, _) in enumerate(steps) if since <= 0), default=0)
+        steps = [(start, steps[first][1]), *(step for step in steps[first + 1 :] if step[0] < end)]
+        for (since, units), (until, _) in pairwise([*steps, (end, 0)]):
+            is_request = since == start and not is_lingering
+            rows.extend((client, since, max(0, until - since), wait_ms, units, True, is_request))
+            rows.extend(whole)
+
+    @cached_property
+    def product_index(self) -> ProductIndex:
+        """The product of each value of a `client` array. Read it once the tables are complete."""
+        names = sorted({""}.union(*self.products.values()))
+        of_client = np.zeros(len(self._clients), np.int64)
+        if self.products:
+            numbers = {name: number for number, name in enumerate(names)}
+            of_client[:] = [numbers[who.product] for who in self.list_requesters()]
+        return ProductIndex(names, of_client)
+
+    @cached_property
+    def _is_client_capped(self) -> NDArray[np.bool_]:
+        return np.fromiter((who.is_capped for who in self.list_requesters()), np.bool_)
+
+    def find_capped(self, some: Checkouts) -> NDArray[np.bool_]:
+        """Return which checkouts were granted in the period after a wait at their product's cap."""
+        is_capped: NDArray[np.bool_] = self._is_client_capped[some.client]
+        return is_capped & some.is_request & (some.start > 0)
 
     def list_requesters(self) -> Sequence[Requester]:
         """Return the requester that each value of a `client` array stands for."""
@@ -167,12 +226,16 @@ class UsageTables:
         """Return the clients that have rows of a feature, in or outside the period."""
         seen = np.zeros(len(self._clients), np.bool_)
         seen[self._read_replayed(feature)[0]] = True
+        seen[self._read_steps(feature)[0]] = True
         for table in ("grants", "denials", "loops"):
             seen[self._read(self._parts, table, feature, "client")] = True
         return np.flatnonzero(seen)
 
-    def read_checkouts(self, feature: str) -> Iterator[Checkouts]:
-        """Yield the checkouts of a feature, in batches."""
+    def read_checkouts(self, feature: str, product: str = "") -> Iterator[Checkouts]:
+        """Yield the checkouts of a feature, or only those of one `product`, in batches."""
+        return (self._select(some, product) for some in self._read_checkouts(feature))
+
+    def _read_checkouts(self, feature: str) -> Iterator[Checkouts]:
         batch: list[_Part] = []
         rows = 0
         for part in self._in_period:
@@ -185,6 +248,9 @@ class UsageTables:
                 batch, rows = [], 0
         if feature in self._replayed:
             yield self._clip(*self._read_replayed(feature))
+        if feature in self._steps:
+            *columns, duration, is_lingering = self._read_steps(feature)
+            yield self._clip(*columns)._replace(duration=duration, is_lingering=is_lingering > 0)
 
     def read_grants(self, feature: str) -> tuple[Integers, Integers]:
         """Return the client and the time of each grant in and around the period, in log order."""
@@ -194,7 +260,7 @@ class UsageTables:
             self._read(parts, "grants", feature, "start"),
         )
 
-    def read_denials(self, feature: str) -> Denials:
+    def read_denials(self, feature: str, product: str = "") -> Denials:
         """Return the denials of the requests for a feature that were made in the period."""
         parts = self._in_period
         names = ("client", "asked", "count", "times", "reason", "next_grant", "number")
@@ -206,7 +272,7 @@ class UsageTables:
         denials.next_grant[:] += np.repeat(np.cumsum([0, *grants[:-1]]), rows)
         denials.number[:] += np.repeat([part.first_denial for part in parts], rows)
         inside = (denials.asked >= 0) & (denials.asked < self.length_ms)
-        return Denials(*(column[inside] for column in denials))
+        return self._select(Denials(*(column[inside] for column in denials)), product)
 
     def read_denial_messages(self, numbers: Iterable[int]) -> dict[int, tuple[str, str]]:
         """Return the `text` and `help` of the denials with these values of `Denials.number`."""
@@ -221,12 +287,29 @@ class UsageTables:
                 found[number] = msgspec.json.decode(line, type=tuple[str, str])
         return found
 
-    def read_loops(self, feature: str) -> Loops:
+    def read_loops(self, feature: str, product: str = "") -> Loops:
         """Return the totals of a feature's brief checkouts in the period, in log order."""
         names = ("client", "at", "count", "times", "held", "below")
         loops = Loops(*(self._read(self._in_period, "loops", feature, name) for name in names))
         inside = (loops.at >= 0) & (loops.at < self.length_ms)
-        return Loops(*(column[inside] for column in loops))
+        return self._select(Loops(*(column[inside] for column in loops)), product)
+
+    def _add_client(self, line: UsageEvent) -> int:
+        """Register the feature and the client of a replayed checkout, and return the client."""
+        who = line.client or _NOBODY
+        self.features.add(line.feature)
+        if line.product is None:
+            return self._clients[msgspec.json.encode((who.user, who.host, ""))]
+        self.products[line.feature].add(line.product.feature)
+        requester = Requester(who.user, who.host, "", line.product.feature, is_capped(line))
+        return self._clients[msgspec.json.encode(requester)]
+
+    def _select(self, rows: _Rows, product: str) -> _Rows:
+        if not product:
+            return rows
+        names, of_client = self.product_index
+        is_selected = of_client[rows.client] == names.index(product)
+        return type(rows)(*(column[is_selected] for column in rows))
 
     def _read(self, parts: Iterable[_Part], table: str, feature: str, name: str) -> Integers:
         """Return a feature's values in one column of a table, from all of `parts`."""
@@ -241,6 +324,10 @@ class UsageTables:
         cells = np.array(self._replayed.get(feature, ()), np.int64)
         return cells.reshape(-1, len(_CHECKOUT_COLUMNS)).T
 
+    def _read_steps(self, feature: str) -> Integers:
+        cells = np.array(self._steps.get(feature, ()), np.int64)
+        return cells.reshape(-1, len(_CHECKOUT_COLUMNS) + 2).T
+
     def _clip(self, *columns: Integers) -> Checkouts:
         """Clip checkouts to the period, and take the seats from those outside it.
 
@@ -254,4 +341,5 @@ class UsageTables:
         start = start.clip(0, self.length_ms)
         is_inside = start < end
         is_requested = is_inside & (is_request > 0)
-        return Checkouts(client, asked, start, end, seats * is_inside, duration, is_requested)
+        seats = seats * is_inside
+        return Checkouts(client, asked, start, end, seats, duration, is_requested, ~is_requested)

@@ -108,6 +108,8 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     summary: str = ""  # single denial: its reason, without the feature's name
     change: AuditChange | None = None  # the audit record, without `before` and `after`
     product: FeatureCount | None = None  # what the seats pay for, if they are units
+    previous: int = 0  # repriced: the units that the checkout had before
+    at_cap: bool = False  # a denial, or the wait before a grant, was due to the product's cap
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""

@@ -2,7 +2,28 @@
 
 from __future__ import annotations
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
+
+
+class ProductUsage(Struct):
+    """The part of a counted feature's usage that is due to one product, in units.
+
+    `product` is "" for checkouts of the counted feature itself. `peak` is the product's own peak,
+    and `at_peak` is its part of the feature's. `capped` is how many of the `waited` and `denied`
+    requests were held up by the product's cap. `unmet` is the units of the requests that waited or
+    were denied for lack of units, without retries, in the time that the recommendation is based on.
+    """
+
+    product: str
+    peak: int
+    at_peak: int
+    unit_hours: float
+    requests: int
+    waited: int
+    denied: int
+    capped: int
+    unmet: int
+    advice: str
 
 
 class FeatureNeed(Struct):
@@ -25,10 +46,12 @@ class FeatureNeed(Struct):
     wanted_steps: list[int]
     enough_steps: list[int]
     growth: int = 0
+    products: list[ProductUsage] | UnsetType = UNSET
+    needed_for: list[str] | UnsetType = UNSET
 
 
 class DeniedAsker(Struct):
-    """The denied requests of one user on one machine, for one feature and one reason."""
+    """The denied requests of one user on one machine, for one feature, product and reason."""
 
     feature: str
     user: str
@@ -39,6 +62,7 @@ class DeniedAsker(Struct):
     last: str
     text: str
     help: str
+    product: str | UnsetType = UNSET
 
 
 class DeniedDays(Struct):
@@ -64,6 +88,7 @@ class UseSheet(Struct):
     features: list[FeatureNeed] = []
     csv: str = ""
     denials: DeniedDays | None = None
+    products_csv: str | UnsetType = UNSET
 
 
 class Counting(Struct):

@@ -3,6 +3,7 @@
 
 import { capitalize, formatDate, formatNumber } from "./format.js";
 import { html } from "./library.js";
+import { seatNoun } from "./usage-text.js";
 
 const MAX_TICKS = 5;
 /**
@@ -33,7 +34,7 @@ export function Chart({ use, steps }) {
   const numbered = rows.length <= (large ? FEW_BARS : MAX_LABELED_BARS);
   const bars = byMonth ? "Needed for 99% of requests" : "Peak demand";
   const lacks = rows.some((row) => row.paid !== null && row.seats > row.paid);
-  const about = `${use.feature}, by ${byMonth ? "month" : "day"}: ${bars}, and licensed seats`;
+  const about = `${use.feature}, by ${byMonth ? "month" : "day"}: ${bars}, and licensed ${seatNoun(use)}s`;
   return html`<figure class=${rows.length > FEW_BARS || large ? "use-chart many" : "use-chart"}>
       <svg role="img" aria-label=${about}>
         ${marks.map(
@@ -45,7 +46,7 @@ export function Chart({ use, steps }) {
       </svg>
       <figcaption>
         <span class="seats">${bars}</span>
-        ${lacks && html`<span class="lack">Above the licensed seats</span>`}
+        ${lacks && html`<span class="lack">Above the licensed ${seatNoun(use)}s</span>`}
         ${rows.some((row) => row.paid !== null) && html`<span class="paid">Licensed</span>`}
         ${
           byMonth

@@ -1,4 +1,4 @@
-// The two tables of the Usage view: features and denials.
+// The tables of the Usage view: features, products and denials.
 
 import { downloadFile, downloadJson } from "./download.js";
 import { formatCount, formatDate, formatNumber } from "./format.js";
@@ -8,6 +8,7 @@ import { byDay, denialReason, formatDateRange, hasForecast, shortAdvice } from "
 
 /** The number of rows shown at first, chosen to fit one printed page. Without a chart, more denials fit. */
 const FEATURE_ROWS = 10;
+const PRODUCT_ROWS = 6;
 const DENIAL_ROWS = 6;
 const DENIAL_ROWS_WITHOUT_CHART = 14;
 
@@ -49,13 +50,52 @@ export function FeatureTable({ report, features, chosen, onChoose }) {
     rows=${features}
     first=${FEATURE_ROWS}
     searchLabel="Search features"
-    words=${(use) => use.feature}
+    words=${(use) => [use.feature, ...(use.products ?? []).map((row) => row.product)].join("\n")}
     file=${["use", report]}
   >
     <b>Licensed</b>: seats licensed today. <b>Peak demand</b>: the most seats in use, waited for or denied at
     once; a wait is counted after it ends. <b>Needed</b>: the seats that would have served 99% of requests immediately${
       byDay(report) && report.steps.length <= 31 ? "" : " in the busiest month"
     }. ${hasForecast(report) && html`<b>Next year</b>: needed seats plus a year of steady growth; parentheses mean too few requests to estimate growth. `}<b>Idle</b>: never used, even at the peak.
+  <//>`;
+}
+
+/** The products that the features' units paid for, those that need more units first. */
+export function ProductTable({ report, features }) {
+  const rows = features
+    .flatMap((use) => (use.products ?? []).map((row) => ({ ...row, feature: use.feature, short: use.needed_for?.includes(row.product) })))
+    .toSorted((a, b) => b.unmet - a.unmet);
+  if (!rows.length) return null;
+  const advice = ({ short, capped }) => {
+    const needs = [short && "more units", capped && "a higher cap"].filter(Boolean);
+    return needs.length > 0 && html`<span class="bad">needs ${needs.join(" and ")}</span>`;
+  };
+  const columns = [
+    { title: "Product", field: "product", kind: "what", cell: (row) => row.product || html`<span class="soft">(direct)</span>` },
+    { title: "Paid with", field: "feature", kind: "what", cell: (row) => row.feature },
+    numberColumn("Units at peak", "at_peak"),
+    numberColumn("Unit-hours", "unit_hours", "wide"),
+    numberColumn("Requests", "requests", "wide"),
+    numberColumn("Waited", "waited", "wide"),
+    numberColumn("Denied", "denied", "wide"),
+    numberColumn("Unmet", "unmet"),
+    { title: "Advice", field: "", kind: "verdict", cell: advice },
+  ];
+  const { first, last, products_csv: csv } = report;
+  const products = rows.map(({ short, ...row }) => row);
+  return html`<${ReportTable}
+    title="Products"
+    things="products"
+    columns=${columns}
+    rows=${rows}
+    first=${PRODUCT_ROWS}
+    searchLabel="Search products"
+    words=${({ product, feature }) => `${product}\n${feature}`}
+    file=${["products", { first, last, csv, products }]}
+  >
+    These units are included in the features above. <b>Units at peak</b>: the product's part of the feature's peak
+    usage. <b>Unmet</b>: the units that requests waited for or were denied, without retries. More units do not help
+    a product that has reached its cap.
   <//>`;
 }
 
@@ -66,10 +106,11 @@ export function DenialTable({ denials, yesterday, roomy }) {
   const when = (asker) => [...new Set([at(asker.first), at(asker.last)])].join(" to ");
   const who = ({ user, host }) =>
     html`${user || html`<span class="soft">unnamed</span>`} <small class="soft">${host}</small>`;
-  const reason = (asker) => html`${denialReason(asker.reason)}<small class="soft">${asker.text}</small>`;
+  const reason = (asker) => html`${denialReason(asker)}<small class="soft">${asker.text}</small>`;
+  const what = ({ feature, product }) => (product ? html`${product} <small class="soft">${feature}</small>` : feature);
   const columns = [
     { title: "User", field: "user", kind: "who", cell: who },
-    { title: "Feature", field: "feature", kind: "who", cell: (asker) => asker.feature },
+    { title: "Feature", field: "feature", kind: "who", cell: what },
     { title: "Reason", field: "reason", kind: "why", cell: reason },
     numberColumn("Count", "times"),
     { title: "Time", field: "first", kind: "when wide", cell: when },
@@ -81,7 +122,7 @@ export function DenialTable({ denials, yesterday, roomy }) {
     rows=${askers}
     first=${roomy ? DENIAL_ROWS_WITHOUT_CHART : DENIAL_ROWS}
     searchLabel="Search users, hosts and features"
-    words=${({ user, host, feature }) => `${user}\n${host}\n${feature}`}
+    words=${({ user, host, feature, product = "" }) => `${user}\n${host}\n${feature}\n${product}`}
     file=${["denials", denials]}
   >
     ${total ? `${formatCount(total, "request was", "requests were")} denied.` : "No requests were denied."}
@@ -160,4 +201,4 @@ const fileName = (name, { first, last }) => `license-${name}-${first === last ? 
 const downloadCsv = (name, report) => downloadFile(`${fileName(name, report)}.csv`, "text/csv", "\ufeff", report.csv);
 
 /** Download the report as the API returns it, without the CSV and the denials, which are separate files. */
-const downloadReport = (name, { csv, denials, ...report }) => downloadJson(fileName(name, report), report);
+const downloadReport = (name, { csv, products_csv, denials, ...report }) => downloadJson(fileName(name, report), report);

@@ -11,6 +11,7 @@ const MAX_NAME_CHARS = 30;
 
 const REASONS = new Map([
   ["no_seats", "No seat was free"],
+  ["cap_reached", "The product's cap was reached"],
   ["limit_reached", "A policy limit was reached"],
   ["excluded", "The policy excludes this user"],
   ["not_licensed", "The license did not allow it"],
@@ -21,7 +22,13 @@ const REASONS = new Map([
   ["overloaded", "The server was overloaded"],
 ]);
 
-export const denialReason = (reason) => REASONS.get(reason) ?? reason.replaceAll("_", " ");
+export function denialReason({ reason, product }) {
+  if (product && reason === "no_seats") return "Too few units were free";
+  return REASONS.get(reason) ?? reason.replaceAll("_", " ");
+}
+
+/** What a feature is counted in: units if it pays for products, and otherwise seats. */
+export const seatNoun = (use) => (use.products ? "unit" : "seat");
 
 /** Whether a report covers less than a week, in which case the denials matter most. */
 export const isShort = ({ first, last }) =>
@@ -46,7 +53,7 @@ export const byUrgency = (a, b) =>
 export function shortAdvice(use) {
   if (use.licensed === null) return { kind: "soft", text: "not licensed" };
   if (use.buy) return { kind: "bad", text: `buy ${formatNumber(use.buy)}${use.growth ? " now" : ""}` };
-  if (shortfall(use)) return { kind: "bad", text: `${formatCount(shortfall(use), "seat")} short` };
+  if (shortfall(use)) return { kind: "bad", text: `${formatCount(shortfall(use), seatNoun(use))} short` };
   if (use.idle) return { kind: "wait", text: `${formatNumber(use.idle)} idle` };
   return { kind: "soft", text: !use.wanted ? "not used" : use.buy === null ? "enough so far" : "enough" };
 }
@@ -60,16 +67,17 @@ export function headline(report, features) {
   const toPlan = hasForecast(report) ? features.filter(seatsToBuy) : [];
   const idle = features.filter((use) => use.idle && !use.buy && !shortfall(use) && !toPlan.includes(use));
   const verb = idle.length === 1 && idle[0].idle === 1 ? "is" : "are";
-  const rest = idle.length ? `${listAmounts(idle, (use) => formatCount(use.idle, "seat"))} ${verb} idle.` : "";
+  const unused = idle.length ? `${listAmounts(idle, (use) => use.idle)} ${verb} idle.` : "";
+  const rest = `${capText(features)} ${unused}`.trim();
   if (toPlan.some((use) => use.growth)) {
-    const bad = `For next year, buy ${listAmounts(toPlan, (use) => formatCount(seatsToBuy(use), "more seat"))}.`;
+    const bad = `For next year, buy ${listAmounts(toPlan, seatsToBuy, { more: true })}.`;
     const seats = toBuy.reduce((sum, use) => sum + use.buy, 0);
     const now = `${seats ? formatNumber(seats) : "None"} of them ${seats > 1 ? "are" : "is"} needed now.`;
     return { bad, rest: `${now} ${rest}`.trim() };
   }
-  if (toBuy.length) return { bad: `Buy ${listAmounts(toBuy, (use) => formatCount(use.buy, "more seat"))}.`, rest };
+  if (toBuy.length) return { bad: `Buy ${listAmounts(toBuy, (use) => use.buy, { more: true })}.`, rest };
   if (short.length) {
-    const bad = `Users needed ${listAmounts(short, (use) => formatCount(shortfall(use), "more seat"))}.`;
+    const bad = `Users needed ${listAmounts(short, shortfall, { more: true })}.`;
     return { bad, rest: `There is not enough data to recommend a purchase. ${rest}`.trim() };
   }
   if (byDay(report) && isShort({ first: report.steps[0], last: report.last })) {
@@ -94,20 +102,38 @@ export function forecastText(report, features) {
   const known = licensed.filter((use) => seatsNextYear(use) !== null);
   const few = licensed.filter((use) => seatsNextYear(use) === null && use.wanted);
   return [
-    known.length && `If the trend continues, you will need ${listAmounts(known, (use) => formatCount(seatsNextYear(use), "seat"))}.`,
-    few.length && `Needed so far (too few requests for a forecast): ${listAmounts(few, (use) => formatCount(use.enough, "seat"))}.`,
+    known.length && `If the trend continues, you will need ${listAmounts(known, seatsNextYear)}.`,
+    few.length && `Needed so far (too few requests for a forecast): ${listAmounts(few, (use) => use.enough)}.`,
   ]
     .filter(Boolean)
     .join(" ");
 }
 
 /** Format a list such as `5 more seats of cad and 2 more seats of sim`, shortening a long one. */
-function listAmounts(features, amount) {
+function listAmounts(features, amount, { more = false } = {}) {
   const named = features.slice(0, features.length > MAX_NAMES ? MAX_NAMES - 1 : MAX_NAMES);
   while (named.length > 1 && named.map((use) => use.feature).join("").length > MAX_NAME_CHARS) named.pop();
-  const parts = named.map((use) => `${amount(use)} of ${use.feature}`);
+  const parts = named.map((use) => {
+    const count = formatCount(amount(use), `${more ? "more " : ""}${seatNoun(use)}`);
+    const what = use.products && use.feature === "units" ? count : `${count} of ${use.feature}`;
+    return more ? `${what}${purposeText(use)}` : what;
+  });
   const others = features.length - named.length;
   return formatList(others ? [...parts, `seats of ${formatCount(others, "other feature")}`] : parts);
+}
+
+/** The product that most needs a feature's additional units, as in ` (chiefly for sim)`. */
+function purposeText({ needed_for: names = [] }) {
+  if (!names[0]) return "";
+  return names.length === 1 ? ` for ${names[0]}` : ` (chiefly for ${names[0]})`;
+}
+
+/** A sentence on the products whose cap held up requests, which more units do not cure. */
+function capText(features) {
+  const capped = features.flatMap((use) => use.products ?? []).filter((row) => row.capped);
+  const names = [...new Set(capped.map((row) => row.product))];
+  if (!names.length) return "";
+  return `${formatList(names, MAX_NAMES - 1)} reached ${names.length === 1 ? "its cap" : "their caps"}.`;
 }
 
 function denialsHeadline({ total }) {

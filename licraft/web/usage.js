@@ -8,7 +8,7 @@ import { openSignInDialog } from "./signin.js";
 import { features as licensed, pool } from "./state.js";
 import { Chart } from "./usage-chart.js";
 import { useReport } from "./usage-report.js";
-import { DenialTable, FeatureTable } from "./usage-tables.js";
+import { DenialTable, FeatureTable, ProductTable } from "./usage-tables.js";
 import { byUrgency, forecastText, formatDateRange, headline, isShort, seatsNextYear } from "./usage-text.js";
 
 const SPANS = { yesterday: "Yesterday", "7d": "7 days", "30d": "30 days", "12m": "12 months", "18m": "18 months" };
@@ -152,7 +152,7 @@ function ReportDetails({ report }) {
 function ReportBody({ report, features, span }) {
   const { of } = view.value;
   const heading = useRef(null);
-  const named = features.find((use) => use.feature === of);
+  const named = features.find((use) => use.feature === of) ?? features.find((use) => of && use.products?.some((row) => row.product === of));
   const chosen = report.steps.length > 1 && (named ?? features[0]);
   const denials =
     report.denials &&
@@ -172,5 +172,6 @@ function ReportBody({ report, features, span }) {
       features.length > 0 &&
       html`<${FeatureTable} report=${report} features=${features} chosen=${chosen} onChoose=${show} />`
     }
+    <${ProductTable} report=${report} features=${features} />
     ${!isShort(report) && denials}`;
 }

@@ -11,6 +11,7 @@ import pytest
 from support.synthetic_usage import (
     FORMULA,
     SEATS,
+    product_days,
     start_server_with_usage,
     today,
     wait_if_near_midnight,
@@ -269,5 +270,31 @@ def test_the_forecast_lists_licenses_that_expire_within_a_year(open_ui, tmp_path
         expect(outlook).to_contain_text(message, timeout=REPORT_TIMEOUT_MS)
         expect(outlook).to_contain_text("too few requests for a forecast): 1 seat of paint.")
         expect(outlook).not_to_contain_text("draw (")
+    finally:
+        pool.close()
+
+
+def test_products_show_what_the_units_are_needed_for(open_ui, tmp_path):
+    lines = product_days(today() - timedelta(25), 25)
+    pool = start_server_with_usage(tmp_path / "pool", lines, {"units": 100})
+    try:
+        page = open_ui("#/use?of=sim", at=pool)
+        expect_headline(page, "Buy 23 more units for sim. mesh reached its cap.")
+        expect(page.get_by_text("is not licensed")).to_have_count(0)
+        assert rows(page, "Products", 3) == [
+            ["sim", "units", "50", "5,000", "50", "0", "25", "625", "needs more units"],
+            ["mesh", "units", "42", "2,100", "50", "0", "25", "0", "needs a higher cap"],
+            [FORMULA, "units", "6", "300", "25", "0", "0", "0", ""],
+        ]
+        assert [row[1:3] for row in rows(page, "Denied", 2)] == [
+            ["sim units", "Too few units were free"],
+            ["mesh units", "The product's cap was reached"],
+        ]
+        with page.expect_download() as download:
+            page.get_by_role("button", name="Download CSV: Products").click()
+        text = Path(download.value.path()).read_text("utf-8-sig")
+        assert [row["at_peak"] for row in csv.DictReader(text.splitlines())] == ["50", "42", "6"]
+        assert violations(page) == []
+        assert printed_pages(page) == 1
     finally:
         pool.close()

@@ -18,7 +18,13 @@ from hypothesis import strategies as st
 from licraft.reports import usage_report_builder
 from licraft.reports.checkouts import CheckoutHistory
 from licraft.reports.denials import build_denial_report
-from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent, UsageLogReader
+from licraft.reports.log_events import (
+    CurrentCheckouts,
+    LoggedClient,
+    LoggedProduct,
+    UsageEvent,
+    UsageLogReader,
+)
 from licraft.reports.log_replay import replay_log
 from licraft.reports.periods import ReportPeriod
 from licraft.schema.events import SeatChange
@@ -64,6 +70,9 @@ def make_events(chance: Random) -> list[UsageEvent]:
             "count": chance.choice([1, 1, 1, 3, 1000]),
             "client": chance.choice(clients),
         }
+        if about["feature"] == "sim" and chance.random() < 0.7:
+            about["product"] = LoggedProduct(chance.choice(["mesh", "solve"]), 1)
+            about["at_cap"] = chance.random() < 0.2
         if about["client"] is None:
             about["asker"] = chance.choice(["", "f00d"])
         held_s = chance.choice([0, 0.5, 900, 3600, 9000, 9000, 50_000, 400_000])
@@ -77,6 +86,10 @@ def make_events(chance: Random) -> list[UsageEvent]:
             if chance.random() > disorder:
                 kind = chance.choice(["returned", "returned", "returned", "revoked", "expired"])
                 add(at_s + held_s, kind, server=server, seconds=held_s, **about)
+            while "product" in about and chance.random() < 0.3:
+                units = {"previous": about["count"], "count": chance.choice([0, 6])}
+                late_s = held_s * chance.random() * (1 + 5 * disorder)
+                add(at_s + late_s, "repriced", server=server, **about | units)
             while chance.random() < 2 * disorder:
                 kind = chance.choice(RARE_KINDS)
                 reason = chance.choice(["", "returned"]) if kind == "offline" else ""
@@ -122,7 +135,7 @@ def choose_question(chance: Random, events: list[UsageEvent]):
     return (
         period,
         chance.choice(["", format_timestamp(begin.timestamp())]),
-        chance.choice(["", "", "cad"]),
+        chance.choice(["", "", "cad", "mesh"]),
         chance.choice(["hour", "month", *GROUPINGS]),
         chance.choice([None, held]),
     )
@@ -131,7 +144,8 @@ def choose_question(chance: Random, events: list[UsageEvent]):
 def compute_reports(replay, period, feature, by, held):
     """Return the usage report, the denials and the list of checkouts."""
     group_by, unify = GROUPINGS.get(by, (None, None))
-    usage = usage_report_builder.UsageReportBuilder(period, feature, group_by, held, unify)
+    counted, product = ("", feature) if feature == "mesh" else (feature, "")
+    usage = usage_report_builder.UsageReportBuilder(period, counted, group_by, held, unify, product)
     history = CheckoutHistory(period, feature, held=held)
     return (
         usage.build_report(by, {"cad": 5}, replay(usage), {"cad": 5}),

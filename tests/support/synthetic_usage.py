@@ -14,7 +14,7 @@ from time import sleep
 
 import msgspec
 
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent, SeatChange
 from licraft.server.usage.log_files import UsageFiles
 from support.processes import ServerPool
@@ -90,6 +90,39 @@ def _events_of_day(ago: int, morning: datetime) -> Iterator[tuple[int, EventKind
         text = "sim: line 4 of the policy denies it to carl"
         for hour in (1, 2, 5):
             yield 3600 * hour + 3, EventKind.DENIED, carl | {"reason": "excluded", "text": text}
+
+
+def product_days(first: date, days: int) -> Iterator[bytes]:
+    """Yield the usage log lines of a pool with 100 `units`, from the day `first` on.
+
+    Each day, 98 units are in use when `sim` is denied 25 more, and `mesh` is denied at its cap. The
+    units of a third product, named `FORMULA`, fall from 6 to 0 halfway through its checkout.
+    """
+    numbers = itertools.count(1)
+    for day in (first + timedelta(days=number) for number in range(days)):
+        timed = []
+        for user, product, seats, units, hours in (
+            *(("ann", "mesh", 1, 21, 2), ("bob", "mesh", 1, 21, 2)),
+            *(("cid", "sim", 4, 25, 4), ("dan", "sim", 4, 25, 4), ("ann", FORMULA, 1, 6, 4)),
+            *(("eve", "sim", 4, 25, 0), ("fay", "mesh", 1, 21, 0)),
+        ):
+            client = ClientInfo(user=user, host=f"{user}-pc")
+            about = {"count": units, "product": FeatureCount(product, seats), "client": client}
+            start = len(timed)
+            if not hours:
+                denial = {"reason": "no_seats", "at_cap": product == "mesh"}
+                timed.append((start, EventKind.DENIED, about | denial))
+                continue
+            about["checkout"] = f"{day}-{start}"
+            timed.append((start, EventKind.GRANTED, about))
+            if product == FORMULA:
+                about = about | {"count": 0}
+                timed.append((start + 120, EventKind.REPRICED, about | {"previous": units}))
+            timed.append((start + 60 * hours, EventKind.RETURNED, about))
+        for minute, kind, fields in sorted(timed, key=lambda event: event[0]):
+            time = f"{day}T{9 + minute // 60:02}:{minute % 60:02}:00.000000Z"
+            id = f"alpha.1.{next(numbers)}"
+            yield msgspec.json.encode(PoolEvent(id, time, kind, "alpha", feature="units", **fields))
 
 
 def start_server_with_usage(

@@ -18,7 +18,8 @@ from licraft.reports.csv_report import format_csv_row
 from licraft.util.value_parsing import format_duration
 
 _BATCH_SIZE = 1000
-_FIELDS = CheckoutRow.__struct_fields__
+_PRODUCT_FIELDS = ("product", "product_seats", "mean_seats")
+"""The fields that are printed only if a checkout has a product."""
 _REASONS = {"time_limit": "time limit reached", "released": "released by its user"}
 _OPTIONAL_COLUMNS = ("SERVERS", "APP", "DURATION", "HOST")
 
@@ -44,7 +45,10 @@ def print_checkout_table(rows: Sequence[CheckoutRow]) -> None:
     A long table is printed as plain text even on a terminal.
     """
     columns = dict(COLUMNS)
-    if any(row.kind != "online" or row.reason for row in rows):
+    if _has_products(rows):
+        first = {name: COLUMNS[name] for name in ("FEATURE", "SEATS")}
+        columns = {**first, "PRODUCT": _format_product, **columns}
+    if any(row.kind != "online" or row.reason or row.mean_seats is not None for row in rows):
         columns["NOTE"] = _format_note_column
     if len(rows) <= _BATCH_SIZE:
         print_table(columns, rows, _OPTIONAL_COLUMNS)
@@ -63,10 +67,14 @@ def print_checkout_table(rows: Sequence[CheckoutRow]) -> None:
 
 def print_checkout_csv(rows: Sequence[CheckoutRow]) -> None:
     """Print the rows as CSV, with the same fields as the JSON output."""
-    click.echo(format_csv_row(_FIELDS).encode(), nl=False)
+    omitted = () if _has_products(rows) else _PRODUCT_FIELDS
+    fields = [name for name in CheckoutRow.__struct_fields__ if name not in omitted]
+    click.echo(format_csv_row(fields).encode(), nl=False)
     for part in _split_into_batches(rows):
         lines = (
-            format_csv_row({**_row_to_dict(row), "servers": " ".join(row.servers)}.values())
+            format_csv_row(
+                {**_row_to_dict(row, omitted), "servers": " ".join(row.servers)}.values()
+            )
             for row in part
         )
         click.echo("".join(lines).encode(), nl=False)
@@ -78,8 +86,9 @@ def print_checkout_json(report: CheckoutReport) -> None:
     for name in ("begin", "end", "missing", "notes"):
         click.echo(f'  "{name}": {json.dumps(getattr(report, name))},')
     click.echo('  "checkouts": [', nl=False)
+    omitted = () if _has_products(report.checkouts) else _PRODUCT_FIELDS
     for number, part in enumerate(_split_into_batches(report.checkouts)):
-        lines = ",".join(f"\n    {json.dumps(_row_to_dict(row))}" for row in part)
+        lines = ",".join(f"\n    {json.dumps(_row_to_dict(row, omitted))}" for row in part)
         click.echo(("," if number else "") + lines, nl=False)
     click.echo("\n  ]\n}")
 
@@ -88,9 +97,15 @@ def _split_into_batches(rows: Sequence[CheckoutRow]) -> Iterator[Sequence[Checko
     return (rows[start : start + _BATCH_SIZE] for start in range(0, len(rows), _BATCH_SIZE))
 
 
-def _row_to_dict(row: CheckoutRow) -> dict[str, object]:
+def _has_products(rows: Sequence[CheckoutRow]) -> bool:
+    return any(row.product for row in rows)
+
+
+def _row_to_dict(row: CheckoutRow, omitted: Sequence[str]) -> dict[str, object]:
     """Return a row's fields as a dict, with times in the local time zone."""
     fields = msgspec.structs.asdict(row)
+    for name in omitted:
+        del fields[name]
     for name in ("start", "end", "offline_since"):
         if fields[name] is not None:
             fields[name] = fields[name].astimezone().isoformat(timespec="milliseconds")
@@ -105,7 +120,20 @@ def _format_checkout_duration(seconds: float) -> str:
     return "<1s" if seconds < 1 else format_duration(round(seconds))
 
 
+def _format_product(row: CheckoutRow) -> str | None:
+    if not row.product:
+        return None
+    return row.product if row.product_seats == 1 else f"{row.product} ({row.product_seats} seats)"
+
+
 def _format_note_column(row: CheckoutRow) -> str:
+    if row.mean_seats is None:
+        return _describe_checkout(row)
+    mean = f"repriced, {round(row.mean_seats, 1):,} units on average"
+    return "; ".join(filter(None, (_describe_checkout(row), mean)))
+
+
+def _describe_checkout(row: CheckoutRow) -> str:
     if row.reason:
         return _REASONS.get(row.reason, row.reason)
     if row.kind == "loop":

@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from datetime import date, datetime
+from itertools import takewhile
 from operator import attrgetter
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import click
 
@@ -31,7 +32,11 @@ if TYPE_CHECKING:
     from licraft.cli.report.user_groups import UserGroups
     from licraft.reports.log_events import LoggedClient
     from licraft.reports.usage_model import FeatureUsage, MonthUsageRow, UsageReport, UsageRow
+    from licraft.schema.usage_report import ProductUsage
 
+    _ProductRow = tuple[str, ProductUsage]
+
+_Row = TypeVar("_Row", bound="UsageRow")
 _MAX_COLORED_ROWS = 1000
 _NAME_NORMALIZERS = {"user": canonical_user_names, "host": canonical_host_names}
 
@@ -91,11 +96,11 @@ def report() -> None:
     help="The first day. Default: 30 days before the last; with --by month, 12 months.",
 )
 @click.option("--to", "last", type=DateParam(), metavar="DAY", help="The last day. Default: today.")
-@click.option("--feature", help="Only this feature, in more detail.")
+@click.option("--feature", help="Only this feature or product, in more detail.")
 @click.option(
     "--by",
-    type=click.Choice(["user", "host", "group", "hour", "month"]),
-    help="Add a breakdown by user, host, group, hour of the day or month.",
+    type=click.Choice(["user", "host", "group", "hour", "month", "product"]),
+    help="Add a breakdown by user, host, group, hour of the day, month or product.",
 )
 @click.option(
     "--groups",
@@ -122,7 +127,8 @@ def usage(
     SEATS is the number of seats in service today. IDLE is the number that were never used during
     the period. FOR 95% is the number of seats with which at least 95% of the requests would have
     been granted immediately, including requests that were denied or had to wait. A recommendation
-    below the table says how many seats to buy for the busiest month.
+    below the table says how many seats to buy for the busiest month. If products are paid with
+    units, a second table shows which products used them, and which need more.
 
     \b
     licraft report usage --token-file admin.token
@@ -152,6 +158,8 @@ def usage(
             else f"no breakdown by {by}: clients sent no names, or the servers have "
             "`usage_names: false`"
         )
+    if by == "product" and not any(use.products for use in found.features):
+        found.notes.append("no breakdown by product: nothing was paid with units in this period")
     if members:
         found.notes.extend(members.collect_warnings())
     if pool.as_json:
@@ -191,7 +199,7 @@ def usage(
     metavar="TIME",
     help="The last day, or the end time. Default: now.",
 )
-@click.option("--feature", help="Only this feature.")
+@click.option("--feature", help="Only this feature or product.")
 @click.option("--user", help="Only this user.")
 @_dir_option
 @_csv_option
@@ -250,8 +258,12 @@ def _build_usage_report(
     feature: str,
     by: str,
     name_of: Callable[[LoggedClient], str] | None,
+    product: str = "",
 ) -> UsageReport:
-    """Read the usage log from the pool or from local directories, and compute the report."""
+    """Read the usage log from the pool or from local directories, and compute the report.
+
+    `feature` may turn out to be a `product`, which needs the events of other features too.
+    """
     from licraft.cli.report.usage_logs import (
         fetch_logs_from_pool,
         load_logs_from_directories,
@@ -282,9 +294,15 @@ def _build_usage_report(
     if begun >= end:
         raise CommandError(f"the usage log begins on {begun:%Y-%m-%d}: give a later day with --to")
     period = ReportPeriod(max(begin, begun), end)
-    usage = UsageReportBuilder(period, feature, name_of, logs.held, _NAME_NORMALIZERS.get(by))
+    unify_names = _NAME_NORMALIZERS.get(by)
+    usage = UsageReportBuilder(period, feature, name_of, logs.held, unify_names, product)
     lines = UsageLogReader()
-    run_with_progress(replay_logs(logs, usage, lines), period)
+    run_with_progress(
+        takewhile(lambda _: not usage.is_feature_a_product, replay_logs(logs, usage, lines)), period
+    )
+    if usage.is_feature_a_product:
+        del logs  # Close that download: a server sends only two at a time.
+        return _build_usage_report(pool, folders, first, last, "", by, name_of, feature)
     found = usage.build_report(by, logs.seats, lines.damaged, logs.licensed)
     if feature and not found.features:
         raise UnknownFeature(f"{feature}: nobody has used it, and the pool does not have it")
@@ -305,7 +323,8 @@ def _grouping_key(
 
 
 def _print_usage_report(found: UsageReport) -> None:
-    from licraft.reports.usage_model import optional_hour_columns
+    from licraft.reports.recommendations import list_advice
+    from licraft.reports.usage_model import MonthUsageRow, list_products, optional_hour_columns
 
     begin, end = (datetime.fromisoformat(time) for time in (found.begin, found.end))
     click.echo(f"Usage from {begin:%Y-%m-%d %H:%M} to {end:%Y-%m-%d %H:%M}")
@@ -315,18 +334,44 @@ def _print_usage_report(found: UsageReport) -> None:
         found.features,
         ("WAITED", "SEAT-HOURS", "MEAN", "REQUESTS"),
     )
-    if advised := [use for use in found.features if use.advice]:
+    if products := list_products(found.features):
         click.echo()
-        for use in advised:
-            click.echo(sanitize_for_terminal(f"{use.feature}: {use.advice}"))
+        _print_products(products)
+    if advised := list_advice(found.features):
+        click.echo()
+        for name, advice in advised:
+            click.echo(sanitize_for_terminal(f"{name}: {advice}"))
     if len(found.features) == 1:
         _print_feature_usage(found.features[0])
     if found.by == "month":
         click.echo()
-        print_table(MONTH_COLUMNS, [month for use in found.features for month in use.months])
-    elif found.by:
+        months = [share for share in found.shares if isinstance(share, MonthUsageRow)]
+        print_table(_add_product_column(MONTH_COLUMNS, months), months)
+    elif found.by not in ("", "product"):
         click.echo()
         _print_breakdown(found.by, found.shares)
+
+
+def _print_products(products: list[tuple[str, ProductUsage]]) -> None:
+    from licraft.reports.usage_model import DIRECT_USE, PRODUCT_COLUMNS
+
+    def read_product(get: Callable[[ProductUsage], float]) -> Callable[[_ProductRow], float]:
+        return lambda row: get(row[1])
+
+    columns: Columns[_ProductRow] = {
+        "FEATURE": lambda row: row[0],
+        "PRODUCT": lambda row: row[1].product or DIRECT_USE,
+        **{name.upper(): read_product(get) for name, get in PRODUCT_COLUMNS.items()},
+    }
+    print_table(columns, products, ("PEAK", "AT CAP", "WAITED"))
+
+
+def _add_product_column(columns: Columns[_Row], rows: list[_Row]) -> Columns[_Row]:
+    """Insert the column PRODUCT after the first two, if any row has a product."""
+    if not any(row.product for row in rows):
+        return columns
+    items = list(columns.items())
+    return {**dict(items[:2]), "PRODUCT": lambda row: row.product or "-", **dict(items[2:])}
 
 
 def _print_feature_usage(use: FeatureUsage) -> None:
@@ -340,7 +385,9 @@ def _print_feature_usage(use: FeatureUsage) -> None:
         click.echo(sanitize_for_terminal(f"Denied: {denied}"))
     if most := max(use.week):
         click.echo()
-        click.echo(f"Seats in use on average, in tenths of {most:g}")
+        click.echo(
+            f"{'Units' if use.products else 'Seats'} in use on average, in tenths of {most:g}"
+        )
         click.echo("     0     6     12    18")
         for day, name in enumerate(("Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")):
             tenths = (round(mean * 10 / most) for mean in use.week[day * 24 : day * 24 + 24])
@@ -357,6 +404,7 @@ def _print_breakdown(by: str, shares: list[UsageRow]) -> None:
         "REQUESTS": attrgetter("requests"),
         "DENIED": attrgetter("denied"),
     }
+    columns = _add_product_column(columns, shares)
     if len(shares) <= _MAX_COLORED_ROWS:
         print_table(columns, shares)
     else:

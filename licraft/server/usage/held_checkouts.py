@@ -8,8 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from datetime import datetime
 
-from licraft.reports.log_events import CurrentCheckouts, LoggedClient, UsageEvent
-from licraft.schema.checkouts import AuthorizationList
+from msgspec import UnsetType
+
+from licraft.reports.log_events import CurrentCheckouts, LoggedClient, LoggedProduct, UsageEvent
+from licraft.schema.checkouts import AuthorizationList, FeatureCount
 from licraft.schema.offline import OfflineView
 
 
@@ -32,6 +34,7 @@ def collect_held_checkouts(
             count=a.count,
             checkout=a.id,
             client=LoggedClient(a.client.user, a.client.host, a.client.app),
+            product=_convert_product(a.product),
         )
         for a in listed.authorizations
     }
@@ -46,9 +49,14 @@ def collect_held_checkouts(
                 count=seats.count,
                 checkout=seats.id,
                 client=LoggedClient(seats.client.user, seats.client.host, seats.client.app),
+                product=_convert_product(seats.product),
             )
     as_of = {
         server: None if time is None else datetime.fromisoformat(time)
         for server, time in listed.as_of.items()
     }
     return CurrentCheckouts(as_of, checkouts)
+
+
+def _convert_product(product: FeatureCount | UnsetType | None) -> LoggedProduct | None:
+    return LoggedProduct(product.feature, product.count) if product else None

@@ -10,7 +10,7 @@ To preserve peak usage, a checkout is logged unmerged if it was held at one of t
 
 * when any other event of the feature occurred
 
-* the busiest moment between two such events
+* the busiest moment between two such events, of the feature and of each of its products
 
 Only the events' own timestamps are used, so all servers write the same lines to their logs.
 """
@@ -25,7 +25,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from licraft.reports.log_events import LOOP_WINDOW_MS
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import LINGERING, EventKind, PoolEvent
 
 ALLOWANCE = 100
@@ -41,6 +41,7 @@ class _ApplicationKey(NamedTuple):
     user: str
     host: str
     app: str
+    product: FeatureCount | None
 
 
 @dataclass(eq=False, slots=True)
@@ -139,7 +140,7 @@ class RepeatedCheckoutSummarizer:
 
     def _keep_event_unchanged(self, event: PoolEvent, now_s: float) -> PoolEvent:
         """Record the timestamp of an event that is logged unchanged, and return the event."""
-        if event.feature and event.count:
+        if event.feature and (event.count or event.product):
             at = _timestamp_ms(event)
             self._get_window_and_mark_changed(event.feature, at, now_s).other_event_times.append(at)
         return event
@@ -161,12 +162,16 @@ def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
         *cuts,
         *(_find_peak(_assign_concurrent_seat_counts(own)).start for own in by_program.values()),
     ]
-    between_cuts = defaultdict[int, list[_BriefCheckout]](list)
-    for hold in _assign_concurrent_seat_counts(holds):
-        between_cuts[bisect_right(cuts, hold.start)].append(hold)
-    peaks = [_find_peak(part) for part in between_cuts.values()]
+    if any(program.product for program in by_program):
+        by_product = defaultdict[str, list[_BriefCheckout]](list)
+        for hold in holds:
+            by_product[hold.grant.product.feature if hold.grant.product else ""].append(hold)
+        for own in by_product.values():
+            moments += (_find_peak(part).start for part in _split_at_cuts(own, cuts))
+    parts = _split_at_cuts(holds, cuts)
+    peaks = [_find_peak(part) for part in parts]
     moments = sorted([*moments, *(peak.start for peak in peaks)])
-    for peak, part in zip(peaks, between_cuts.values(), strict=True):
+    for peak, part in zip(peaks, parts, strict=True):
         alike = defaultdict[tuple[_ApplicationKey, str, int, int], list[_BriefCheckout]](list)
         for hold in part:
             grant = hold.grant
@@ -175,6 +180,14 @@ def _summarize_window(window: _FeatureWindow) -> Iterator[PoolEvent]:
             else:
                 alike[_application_key(grant), grant.server, grant.count, hold.level].append(hold)
         yield from (_make_summed_event(group, peak) for group in alike.values())
+
+
+def _split_at_cuts(holds: list[_BriefCheckout], cuts: list[int]) -> list[list[_BriefCheckout]]:
+    """Set the `level` of checkouts, and group those that start between the same two `cuts`."""
+    parts = defaultdict[int, list[_BriefCheckout]](list)
+    for hold in _assign_concurrent_seat_counts(holds):
+        parts[bisect_right(cuts, hold.start)].append(hold)
+    return list(parts.values())
 
 
 def _make_summed_event(holds: list[_BriefCheckout], peak: _BriefCheckout) -> PoolEvent:
@@ -195,6 +208,7 @@ def _make_summed_event(holds: list[_BriefCheckout], peak: _BriefCheckout) -> Poo
         seconds=sum(hold.end - hold.start for hold in holds) / 1000,
         place=peak.level - last.level,
         times=len(holds),
+        product=program.product,
     )
 
 
@@ -223,7 +237,7 @@ def _checkout_sort_key(hold: _BriefCheckout) -> tuple[int, int, str]:
 
 def _application_key(event: PoolEvent) -> _ApplicationKey:
     client = event.client or ClientInfo()
-    return _ApplicationKey(event.feature, client.user, client.host, client.app)
+    return _ApplicationKey(event.feature, client.user, client.host, client.app, event.product)
 
 
 def _timestamp_ms(event: PoolEvent) -> int:

@@ -19,7 +19,7 @@ from zoneinfo import ZoneInfo
 
 import msgspec
 
-from licraft.reports.csv_report import render_usage_csv
+from licraft.reports.csv_report import render_product_csv, render_usage_csv
 from licraft.reports.denials import build_denial_report
 from licraft.reports.log_events import UsageLogReader
 from licraft.reports.log_replay import replay_log
@@ -85,6 +85,8 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
         sheet.summarize_features(report, usage.licensed.history_for),
     )
     found.csv = render_usage_csv(report)
+    if any(use.products for use in report.features):
+        found.products_csv = render_product_csv(report)
     found.denials = build_denial_report(usage.tables, denied) if denied.begin < denied.end else None
     return found
 

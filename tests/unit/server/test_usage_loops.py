@@ -10,7 +10,7 @@ import pytest
 from licraft.reports.log_events import UsageLogReader
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.server.events.stream import EventStream
 from licraft.server.usage.log_files import read_time_range
@@ -87,6 +87,22 @@ def test_reports_are_the_same_with_loops_that_overlap_and_with_other_users(seed)
     assert len(log) < len(timed) / 3
     assert report(log) == report([event for _, event in timed])
     assert report(log, other_log) == report(log)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_loops_keep_their_products_even_if_they_cost_no_units(seed):
+    rng, checkouts = random.Random(seed), []
+    products = {0: "view", 1: "mesh", 2: "sim", 3: "sim"}
+    for user, units in (("ann", 0), ("ann", 1), ("bob", 1), ("bob", 2), ("cid", 3)):
+        checkouts += loop(rng, user, 15, held_s=0.02, seats=units)
+    timed = [
+        (at_s, msgspec.structs.replace(event, product=FeatureCount(products[event.count], 1)))
+        for at_s, event in events_of(checkouts)
+    ]
+    log = logged(timed)
+    assert len(log) < len(timed) / 2
+    assert report(log) == report([event for _, event in timed])
+    assert len(report(log).features[0].products) == 3
 
 
 def test_ordinary_use_is_logged_as_it_is():
