@@ -5,7 +5,8 @@ with no negative term, so that no seat is ever in two places:
 
     free + sum(allocations) + commuters == deployed
 
-`commuters` counts the seats held for offline use and bookings, and `deployed` all seats in service.
+`commuters` counts the seats that the pool holds for offline use, bookings and leveled checkouts.
+`deployed` counts all seats in service.
 """
 
 from __future__ import annotations
@@ -114,6 +115,10 @@ class FeatureSeats:
     """A digest of the feature's license codes and their statuses, if there are several."""
     recounts_terms: bool = field(default=False, metadata=added_in_version(4))
     """Whether servers have yet to report the license terms of checkouts without a quota claim."""
+    leveled: int = field(default=0, metadata=added_in_version(4))
+    """The part of `commuters` that groups of leveled checkouts hold (see `core.leveling`)."""
+    capped_products: tuple[str, ...] = field(default=(), metadata=added_in_version(4))
+    """The products that are paid with this feature and have a cap."""
 
     @property
     def is_removed(self) -> bool:

@@ -37,8 +37,8 @@ def extract_backup(state: PoolState) -> PoolState:
     kept = {id: _copy_without_job_step_seats(each) for id, each in state.kept.items()}
     away, rights = count_idle_held_seats(kept), QuotaState()
     for id, right in state.rights.held.items():
-        if id in kept and right.is_for_license:
-            rights.add_claim(id, replace(right, keys=(), servers=("",)))
+        if id in kept and right.is_for_license and not right.group:
+            rights.add_claim(id, replace(right.without_keys(), servers=("",)))
     features = state.table.features.items()
     return PoolState(
         state.pool,
@@ -89,6 +89,7 @@ def _copy_without_job_step_seats(kept: PoolHeldSeats) -> PoolHeldSeats:
         {},
         kept.written_off,
         kept.since_s,
+        product=kept.product,
     )
 
 
@@ -125,7 +126,9 @@ def are_pool_held_seats_consistent(state: PoolState) -> bool:
         if booking.is_held and not is_step_checkout(job)
         for feature in booking.features
     }
-    found = {id: k.feature for id, k in state.kept.items() if k.purpose is HoldPurpose.BOOKING}
+    found = {
+        id: k.requested_feature for id, k in state.kept.items() if k.purpose is HoldPurpose.BOOKING
+    }
     return (
         found == booked
         and len(state.kept) <= MAX_POOL_HELD

@@ -24,6 +24,7 @@ from typing import Any, TypeVar, cast
 from licraft.core import state_version
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.commands import Command, LogEntry
+from licraft.core.prices import Product
 from licraft.core.rules import RULES
 from licraft.core.state import PoolState
 
@@ -241,9 +242,9 @@ def _make_json_decoder(kind: Any, version: int) -> Callable[[Any], Any]:
         )
     if origin is tuple:
         return _make_tuple_decoder(arguments, version)
-    if kind is ClientIdentity:
+    if kind in (ClientIdentity, Product):
         read = _make_tuple_decoder(tuple(typing.get_type_hints(kind).values()), version)
-        return lambda plain: ClientIdentity(*read(plain))
+        return lambda plain: kind(*read(plain))
     if origin is dict:
         return _make_dict_decoder(
             _make_json_decoder(arguments[0], version), _make_json_decoder(arguments[1], version)

@@ -22,6 +22,7 @@ from licraft.core.license import LicenseFile
 from licraft.core.license_terms import TermsLimits
 from licraft.core.policy import PolicyFile
 from licraft.core.pool_held_seats import CheckoutsToBook, HoldEndReason
+from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.state import PoolState
 from licraft.core.state_version import added_in_version
 from licraft.core.wait_queue import QuotaWaiters, WaitCounts
@@ -339,9 +340,9 @@ class HandOver(Command):
 
     `server` requested the move with a `Claim` command, because the client switched to it.
 
-    `client` is (id, user, host, pid, app). A count of 0 means that `issuer` does not have the
-    checkout; `revoked` is then true if an administrator revoked it. `since_s` is the original grant
-    time.
+    `client` is (id, user, host, pid, app). A count of 0 without a product means that `issuer` does
+    not have the checkout; `revoked` is then true if an administrator revoked it. `since_s` is the
+    original grant time.
     """
 
     BY: ClassVar[str] = "issuer"
@@ -355,6 +356,7 @@ class HandOver(Command):
     server_incarnation: int
     revoked: bool = False
     since_s: float = field(default=0.0, metadata=added_in_version(3))
+    product: Product | None = field(default=None, metadata=added_in_version(4))
 
 
 @dataclass(frozen=True, slots=True)
@@ -374,6 +376,7 @@ class Adopt(Command):
     issuer: str
     down_index: int
     server: str
+    product: Product | None = field(default=None, metadata=added_in_version(4))
 
 
 @dataclass(frozen=True, slots=True)
@@ -743,9 +746,11 @@ class TakeRight(Command):
     terms: TermsLimits | None = field(default=None, metadata=added_in_version(4))
     """If the seats are counted under license terms: the terms from which the rule chooses."""
     sequence: int = field(default=0, metadata=added_in_version(4))
-    """The sequence number of the license file from which `terms` was computed."""
+    """The sequence number of the license file from which `terms` and caps were computed."""
     changes_terms: bool = field(default=False, metadata=added_in_version(4))
     """Whether the chosen terms replace those that the checkout already has."""
+    product: ProductDemand | None = field(default=None, metadata=added_in_version(4))
+    """If it names a group, `count` seats are set aside, and those that it needs go to the pool."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -769,6 +774,7 @@ class NoteRights(Command):
     """For some of the checkouts: their ID, their license terms, and whether they have a proof."""
     rekeyed: tuple[str, ...] = field(default=(), metadata=added_in_version(4))
     """The checkouts whose quota keys replace their old ones, because an LDAP group has changed."""
+    products: dict[str, ProductClaim] = field(default_factory=dict, metadata=added_in_version(4))
 
 
 @dataclass(frozen=True, slots=True)
@@ -808,6 +814,9 @@ class KeepSeats(Command):
     most: int | None = None
     vendor: str = field(default="", metadata=added_in_version(4))
     """The fingerprint of the vendor key whose license code proves the seats, if any."""
+    product: Product | None = field(default=None, metadata=added_in_version(4))
+    limits_product: bool = field(default=False, metadata=added_in_version(4))
+    """Whether `most` counts seats of the product instead of units."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -869,6 +878,7 @@ class KeepBooking(Command):
     client: ClientIdentity
     lasts_s: int
     planned: bool
+    products: dict[str, Product] = field(default_factory=dict, metadata=added_in_version(4))
 
 
 @dataclass(frozen=True, slots=True)
@@ -890,6 +900,9 @@ class ChangeBooking(Command):
     features: tuple[tuple[str, int], ...] = ()
     until_s: int | None = None
     checkouts: CheckoutsToBook = ()
+    products: dict[str, Product] = field(default_factory=dict, metadata=added_in_version(4))
+    reduced_units: dict[str, int] = field(default_factory=dict, metadata=added_in_version(4))
+    """The new price of each product whose seats are reduced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -914,13 +927,14 @@ class LendBooked(Command):
     feature: str
     count: int
     client: ClientIdentity
+    product: Product | None = field(default=None, metadata=added_in_version(4))
 
 
 @dataclass(frozen=True, slots=True)
 class ReturnBooked(Command):
     """Return seats to a batch job's booking after a job step has checked them in.
 
-    `id` is the step's checkout, and `server` is the server that had it.
+    `id` is the step's checkout, `server` had it, and `feature` is its name in the booking.
     """
 
     SINCE: ClassVar[int] = 2

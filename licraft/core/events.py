@@ -22,6 +22,7 @@ from licraft.core.commands import (
     Solicit,
 )
 from licraft.core.pool_held_seats import HoldPurpose
+from licraft.core.prices import Product
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +98,7 @@ class CheckoutMoved:
     An empty server name stands for the pool itself, which holds offline and booked seats. `adopted`
     is true if the checkout was taken over while `issuer` was down.
 
-    A count of 0 means that nothing moved, because `issuer` does not have the checkout. `revoked`
+    A count of 0 without a product means that `issuer` does not have the checkout. `revoked`
     then says whether an administrator revoked the checkout.
     """
 
@@ -111,6 +112,12 @@ class CheckoutMoved:
     revoked: bool = False
     since_s: float = 0.0
     """The original grant time (wall clock), or 0 if `issuer` did not report it."""
+    product: Product | None = None
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether there was a checkout to move."""
+        return bool(self.count) or self.product is not None
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +147,7 @@ class PoolHeldChanged:
     count: int
     client: ClientIdentity
     end: str = ""
+    product: Product | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,6 +158,14 @@ class QuotasChanged:
     """
 
     quotas: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class GroupChanged:
+    """A leveled checkout joined or left a group. The `repriced` members' parts have changed."""
+
+    group: str
+    repriced: tuple[str, ...] = ()
 
 
 Event = (
@@ -174,6 +190,7 @@ Event = (
     | ServeFirst
     | OfferSeats
     | QuotasChanged
+    | GroupChanged
 )
 
 

@@ -5,6 +5,7 @@ A server that detects a violation stops.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from licraft.core.allocation_table import FeatureSeats
@@ -19,6 +20,7 @@ def check_invariants(state: PoolState) -> list[str]:
     for seats in features:
         faults += _check_allocations(state, seats)
     faults += _check_pool_held_seats(state)
+    faults += _check_level_groups(state)
     for name, server in state.servers.items():
         if server.name != name:
             faults.append(f"{name}: filed under another server's name")
@@ -70,11 +72,25 @@ def _check_pool_held_seats(state: PoolState) -> Iterator[str]:
     kept = count_idle_held_seats(state.kept)
     for feature, seats in state.table.features.items():
         count = kept.pop(feature, 0)
-        if count != seats.commuters:
-            yield f"{feature}: {seats.commuters} seats are kept, for {count}"
+        if count != seats.commuters - seats.leveled:
+            yield f"{feature}: {seats.commuters - seats.leveled} seats are kept, for {count}"
     for feature, count in kept.items():
         if count:
             yield f"{feature}: {count} seats are kept, and there are none"
+
+
+def _check_level_groups(state: PoolState) -> Iterator[str]:
+    """Check that the pool holds each group's charge, and that its members' claims add up to it."""
+    rights, charged = state.rights, Counter[str]()
+    for name, group in rights.groups.items():
+        charged[group.feature] += group.units
+        if not group.members or tuple(rights.list_members(name)) != group.members:
+            yield f"group {name}: its members {group.members} do not all have a claim"
+        elif (claimed := sum(rights.held[id].count for id in group.members)) != group.units:
+            yield f"group {name}: holds {group.units} units, and its members claim {claimed}"
+    leveled = Counter({name: seats.leveled for name, seats in state.table.features.items()})
+    if charged != leveled:
+        yield f"groups hold {dict(+charged)}, and the table has {dict(+leveled)} for them"
 
 
 def _check_checkout_move_history(state: PoolState, server: ServerState) -> Iterator[str]:

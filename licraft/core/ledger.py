@@ -14,6 +14,7 @@ from heapq import heappop, heappush
 from typing import Any, Final, Protocol
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.prices import Product
 
 MAX_EXPIRY_DELAY_S: Final = 0.25
 """The longest delay in detecting an expiry, unless very many coincide. It is never early."""
@@ -28,8 +29,8 @@ _MAX_EXPIRED_PER_CALL = 250
 class LedgerCheckout(Protocol):
     """Seats of one feature that one client holds for as long as it sends heartbeats.
 
-    `client` is (id, user, host, pid, app). `granted_at_s` is wall-clock time, for display. The only
-    attribute that changes is `heard_s`, the time of the last heartbeat.
+    `client` is (id, user, host, pid, app). `granted_at_s` is wall-clock time, for display. Only
+    `leveled_units` and `heard_s`, the time of the last heartbeat, ever change.
     """
 
     id: str
@@ -38,6 +39,14 @@ class LedgerCheckout(Protocol):
     token: str
     granted_at_s: float
     heard_s: float
+    product: Product | None
+    leveled_units: int
+    """A leveled checkout's part of its group's charge. Its `count` is 0."""
+
+    @property
+    def units(self) -> int:
+        """The seats that it accounts for, whether this server or the pool holds them."""
+        ...
 
     @property
     def client(self) -> ClientIdentity:

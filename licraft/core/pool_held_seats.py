@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.prices import Product, requested_feature
 from licraft.core.state_version import added_in_version
 
 MAX_POOL_HELD = 100_000
@@ -49,6 +50,7 @@ class JobStepSeats:
     server: str
     count: int
     client: ClientIdentity
+    product: Product | None = field(default=None, metadata=added_in_version(4))
 
 
 @dataclass(slots=True)
@@ -78,6 +80,29 @@ class PoolHeldSeats:
     """When the pool started holding the seats, on the pool clock."""
     vendor: str = field(default="", metadata=added_in_version(4))
     """The fingerprint of the vendor key whose license code first proved the offline seats."""
+    product: Product | None = field(default=None, metadata=added_in_version(4))
+
+    @property
+    def requested_feature(self) -> str:
+        """The feature that the client asked for: the product, if the seats are its units."""
+        return requested_feature(self.feature, self.product)
+
+    @property
+    def requested_count(self) -> int:
+        """The number of seats of `requested_feature`."""
+        return self.count if self.product is None else self.product.seats
+
+    @property
+    def used_by_steps(self) -> int:
+        """The number of seats of `requested_feature` that job steps have checked out."""
+        return sum(s.count if s.product is None else s.product.seats for s in self.lent.values())
+
+    def can_lend(self, count: int, product: Product | None) -> bool:
+        """Return whether a job step can have `count` of these seats, for `product` if it is set."""
+        if product is None or self.product is None:
+            return product is self.product and 1 <= count <= self.idle_count
+        has_seats = 1 <= product.seats <= self.product.seats - self.used_by_steps
+        return has_seats and 0 <= count <= self.idle_count
 
     @property
     def idle_count(self) -> int:

@@ -55,3 +55,45 @@ class Product(NamedTuple):
     seats: int
     is_leveled: bool = False
     """Whether the pool holds the units, so that the checkout itself has none."""
+    terms: str = ""
+    """The key of the price under which it was granted, which a renewal at that price keeps."""
+    version: str | None = None
+    """The product version that the program needs, or None for any."""
+
+
+def requested_feature(feature: str, product: Product | None) -> str:
+    """Return the feature that a program asked for, given what its checkout holds."""
+    return feature if product is None else product.feature
+
+
+@dataclass(frozen=True, slots=True)
+class ProductClaim:
+    """The part of a quota claim that counts seats of a product, rather than their units.
+
+    `keys` are the policy's counters for the product. The other fields are for a leveled checkout.
+    """
+
+    feature: str
+    seats: int
+    terms: str = ""
+    keys: tuple[str, ...] = ()
+    group: str = ""
+    units: int = 0
+    """What the checkout would cost if it were alone in its group."""
+    add_up: PriceSteps | None = None
+    """If its seats are added to others: the price table, which is empty for a price per seat."""
+
+
+@dataclass(frozen=True, slots=True)
+class ProductDemand:
+    """The claim that a checkout of a product needs, and the quotas that it must fit."""
+
+    claim: ProductClaim
+    limits: tuple[tuple[str, int], ...] = ()
+    reserved: tuple[tuple[str, int], ...] = ()
+    """The reservations within the cap, as in `QuotaState.find_exceeded_quota`."""
+    cap: int | None = None
+    other_terms: tuple[str, ...] = ()
+    """The product's other prices in the same units. All remaining seats count against `cap`."""
+    owner: tuple[str, ...] = ()
+    """The `LevelGroup.owner` of the group that it joins or starts."""

@@ -13,16 +13,44 @@ those versions.
 Finally, an application may require proof that its seat comes from a particular vendor's license
 codes. Such a checkout needs a quota claim if the feature also has seats from other license codes.
 If the codes have different terms, seats are also counted per terms (see `core.license_terms`).
+
+A checkout of a product (see `core.prices`) is counted twice: its units like any other seats, and
+the product's own seats against its cap and its limits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from enum import Enum
 
+from licraft.core.leveling import MAX_GROUP_MEMBERS, LevelGroup, group_charge, seats_left_in_table
 from licraft.core.license_terms import SeatsByTerms, take_seats
+from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
+
+
+class ProductQuotaKind(Enum):
+    """What limits the seats of a product."""
+
+    LIMIT = "limit"
+    CAP = "cap"
+    RESERVED = "reserved"
+    """The part of the cap that is not reserved for others."""
+    TABLE = "table"
+    """The last step of a price table, for a group whose seats are added up."""
+    MEMBERS = "members"
+
+
+@dataclass(frozen=True, slots=True)
+class ProductQuota:
+    """A quota that allows `most` seats of a product, and has `room` for that many more."""
+
+    kind: ProductQuotaKind
+    key: str
+    most: int
+    room: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,18 +76,37 @@ class QuotaClaim:
     """The license terms under which the seats are counted (see `core.license_terms`)."""
     proved_terms: SeatsByTerms = field(default=(), metadata=added_in_version(4))
     """The terms under which they are counted among the seats that have a license proof."""
+    product: ProductClaim | None = field(default=None, metadata=added_in_version(4))
+
+    @property
+    def group(self) -> str:
+        """The name of its group if the checkout is leveled, or else ""."""
+        return "" if self.product is None else self.product.group
+
+    @property
+    def all_keys(self) -> tuple[str, ...]:
+        """The policy's counters for its seats and for its product."""
+        return self.keys if self.product is None else self.keys + self.product.keys
+
+    def without_keys(self) -> QuotaClaim:
+        """Return a copy that counts toward none of the policy's quotas."""
+        return replace(self, keys=(), product=self.product and replace(self.product, keys=()))
 
     @property
     def is_for_license(self) -> bool:
         """Whether the claim enforces a term of the license, and not only the site's policy."""
-        return self.version is not None or self.proved or bool(self.terms)
+        return self.version is not None or self.proved or bool(self.terms or self.product)
 
-    def shrunk_to(self, count: int) -> QuotaClaim:
-        """Return a copy that counts only the first `count` seats."""
+    def shrunk_to(self, count: int, product: Product | None = None) -> QuotaClaim:
+        """Return a copy that counts only the first `count` seats, and the seats of `product`."""
         terms, proved = (
-            take_seats(each, count) or each for each in (self.terms, self.proved_terms)
+            take_seats(each, count) or each if count else ()
+            for each in (self.terms, self.proved_terms)
         )
-        return replace(self, count=count, terms=terms, proved_terms=proved)
+        claimed = self.product
+        if claimed is not None and product is not None:
+            claimed = replace(claimed, seats=product.seats)
+        return replace(self, count=count, terms=terms, proved_terms=proved, product=claimed)
 
 
 @dataclass(slots=True)
@@ -90,6 +137,9 @@ class QuotaState:
         default_factory=dict, metadata=added_in_version(4)
     )
     """The same for the seats that have a license proof."""
+    products: dict[str, dict[str, int]] = field(default_factory=dict, metadata=added_in_version(4))
+    """The claimed seats of products, by product and counted feature, and then by price."""
+    groups: dict[str, LevelGroup] = field(default_factory=dict, metadata=added_in_version(4))
 
     def copy_for_new_policy(self, policy: int, index: int) -> QuotaState:
         """Return a copy without the counters for the old policy's limits and reservations.
@@ -97,9 +147,7 @@ class QuotaState:
         The counters for product versions and license proofs are kept, because they do not depend on
         the policy.
         """
-        held = {
-            id: replace(right, keys=()) for id, right in self.held.items() if right.is_for_license
-        }
+        held = {id: right.without_keys() for id, right in self.held.items() if right.is_for_license}
         return replace(self, policy=policy, begun=index, noted=(), held=held, counts={})
 
     def add_claim(self, id: str, right: QuotaClaim) -> None:
@@ -110,7 +158,7 @@ class QuotaState:
         """
         known = self.held.pop(id, None)
         if known is not None:
-            self._adjust_counters(known, -known.count)
+            self._adjust_counters(known, -1)
             right = QuotaClaim(
                 tuple(dict.fromkeys(known.servers + right.servers)),
                 known.feature,
@@ -120,15 +168,16 @@ class QuotaState:
                 known.proved or right.proved,
                 known.terms or right.terms,
                 known.proved_terms or right.proved_terms,
+                _merge_products(known, right),
             )
-        self._adjust_counters(right, right.count)
+        self._adjust_counters(right, 1)
         self.held[id] = right
 
     def remove_claim(self, id: str) -> None:
         """Remove a checkout's quota claim, and subtract its seats from the quota counters."""
         right = self.held.pop(id, None)
         if right is not None:
-            self._adjust_counters(right, -right.count)
+            self._adjust_counters(right, -1)
 
     def merge_claims(self, id: str, other: str) -> None:
         """Merge the quota claim of checkout `other` into the quota claim of checkout `id`."""
@@ -137,7 +186,7 @@ class QuotaState:
             return
         right = self.held.get(id)
         if right is not None:
-            self._adjust_counters(more, -more.count)
+            self._adjust_counters(more, -1)
             self.remove_claim(id)
             more = QuotaClaim(
                 right.servers,
@@ -148,16 +197,17 @@ class QuotaState:
                 right.proved or more.proved,
                 right.terms + more.terms,
                 right.proved_terms + more.proved_terms,
+                _add_products(right.product, more.product),
             )
-            self._adjust_counters(more, more.count)
+            self._adjust_counters(more, 1)
         self.held[id] = more
 
-    def shrink_claim(self, id: str, count: int) -> None:
+    def shrink_claim(self, id: str, count: int, product: Product | None = None) -> None:
         """Reduce the seats that a checkout counts against quotas to at most `count`."""
         right = self.held.get(id)
-        if right is not None and right.count > count:
+        if right is not None and (right.count > count or product is not None):
             self.remove_claim(id)
-            self.add_claim(id, right.shrunk_to(count))
+            self.add_claim(id, right.shrunk_to(min(count, right.count), product))
 
     def add_server_to_quota_claim(self, id: str, server: str) -> None:
         """Record that `server` also relies on a checkout's quota claim.
@@ -217,6 +267,72 @@ class QuotaState:
             common += max(0, used - own)
             last = key
         return last if asks_common and common > left else ""
+
+    def is_member_at(self, id: str, server: str) -> bool:
+        """Return whether a group pays for the leveled checkout `id` on `server`."""
+        claim = self.held.get(id)
+        return claim is not None and bool(claim.group) and server in claim.servers
+
+    def list_members(self, group: str, old_id: str = "") -> dict[str, ProductClaim]:
+        """Return a group's members by ID, without the checkout `old_id`."""
+        known = self.groups.get(group)
+        claims = ((id, self.held.get(id)) for id in known.members) if known else ()
+        return {
+            id: claim.product
+            for id, claim in claims
+            if claim and claim.product and claim.product.group == group and id != old_id
+        }
+
+    def cost_of_joining(
+        self, new: ProductClaim, old_id: str = "", earlier: Sequence[ProductClaim] = ()
+    ) -> int:
+        """Return the units by which a member raises its group's charge.
+
+        It replaces the checkout `old_id`, and joins right after the members in `earlier`.
+        """
+        group = self.groups.get(new.group)
+        if group is None and not earlier:
+            return new.units
+        members = [*self.list_members(new.group, old_id).values(), *earlier]
+        held = max(group.units if group else 0, group_charge(members) if earlier else 0)
+        return max(0, group_charge([*members, new]) - held)
+
+    def count_capped_seats(self, feature: str, demand: ProductDemand) -> int:
+        """Return the seats that count against the cap of a product that is paid with `feature`.
+
+        That includes the seats that were granted at a price which is no longer licensed.
+        """
+        by_terms = self.products.get(f"{demand.claim.feature} {feature}", {})
+        return sum(seats for terms, seats in by_terms.items() if terms not in demand.other_terms)
+
+    def iter_product_quotas(
+        self, feature: str, demand: ProductDemand, old_id: str = ""
+    ) -> Iterator[ProductQuota]:
+        """Yield the quotas of a product that is paid with `feature`.
+
+        The seats of the checkout `old_id` count as free.
+        """
+        new, claim = demand.claim, self.held.get(old_id)
+        old = claim.product if claim and claim.feature == feature else None
+        freed = old.seats if old and old.feature == new.feature else 0
+        for key, most in demand.limits:
+            room = most - self.counts.get(key, 0) + (freed if old and key in old.keys else 0)
+            yield ProductQuota(ProductQuotaKind.LIMIT, key, most, room)
+        if (cap := demand.cap) is not None:
+            freed = 0 if old is None or old.terms in demand.other_terms else freed
+            room = cap - self.count_capped_seats(feature, demand) + freed
+            yield ProductQuota(ProductQuotaKind.CAP, f"{new.feature}/cap {new.terms}", cap, room)
+            if demand.reserved:
+                idle = self.idle_reserved_seats(cap, max(0, room), demand.reserved)
+                room -= sum(seats for key, seats in idle.items() if key not in new.keys)
+                yield ProductQuota(ProductQuotaKind.RESERVED, new.keys[-1], cap, room)
+        if new.group in self.groups:
+            members = self.list_members(new.group, old_id)
+            key = f"{new.feature}/group {new.group}"
+            if len(members) >= MAX_GROUP_MEMBERS:
+                yield ProductQuota(ProductQuotaKind.MEMBERS, key, MAX_GROUP_MEMBERS, 0)
+            elif new.add_up and (left := seats_left_in_table(new, members.values())) is not None:
+                yield ProductQuota(ProductQuotaKind.TABLE, key, new.add_up[-1][0], left)
 
     def count_newer_version_seats(self, feature: str, versions: SeatsByVersion, place: int) -> int:
         """Count the seats in use by applications that need `versions[place]` or a later version.
@@ -295,18 +411,37 @@ class QuotaState:
             unused -= found[key]
         return found
 
-    def _adjust_counters(self, right: QuotaClaim, count: int) -> None:
+    def _adjust_counters(self, right: QuotaClaim, sign: int) -> None:
+        count = sign * right.count
         for key in right.keys:
             _add_to_counter(self.counts, key, count)
         if right.version is not None:
             _add_to_feature_counter(self.versions, right.feature, right.version, count)
-        sign = -1 if count < 0 else 1
         for key, seats in right.terms:
             _add_to_feature_counter(self.terms, right.feature, key, sign * seats)
         for key, seats in right.proved_terms:
             _add_to_feature_counter(self.proved_terms, right.feature, key, sign * seats)
         if right.proved:
             _add_to_counter(self.proofs, right.feature, count)
+        if (product := right.product) is not None:
+            for key in product.keys:
+                _add_to_counter(self.counts, key, sign * product.seats)
+            name = f"{product.feature} {right.feature}"
+            _add_to_feature_counter(self.products, name, product.terms, sign * product.seats)
+
+
+def _merge_products(known: QuotaClaim, new: QuotaClaim) -> ProductClaim | None:
+    """Combine what two claims for the same checkout say about its product."""
+    if known.product is None or new.product is None or known.feature != new.feature:
+        return known.product or (new.product if known.feature == new.feature else None)
+    return replace(known.product, keys=known.product.keys or new.product.keys)
+
+
+def _add_products(one: ProductClaim | None, other: ProductClaim | None) -> ProductClaim | None:
+    if one is None or other is None:
+        return one or other
+    keys = tuple(dict.fromkeys(one.keys + other.keys))
+    return replace(one, seats=one.seats + other.seats, keys=keys)
 
 
 def _add_to_feature_counter(

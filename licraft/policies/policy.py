@@ -30,13 +30,14 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, tzinfo
 from functools import cached_property
 from typing import Any
 
 from licraft.core.license_terms import TermsDemand
+from licraft.core.prices import Price, ProductDemand
 from licraft.errors import TextError
 from licraft.policies.ambiguity import (
     find_rule_ambiguities,
@@ -111,12 +112,28 @@ class QuotaDemand:
     proofs: int | None = None
     terms: TermsDemand | None = None
     """Set if the seats are counted under the terms of their license code."""
+    product: ProductDemand | None = None
+    """Set if the seats pay for a product that has quotas of its own, or is leveled."""
 
     @cached_property
     def has_only_limits(self) -> bool:
         """Whether every counter has an active limit, and no other kind of quota applies."""
         is_for_license = self.version is not None or self.proofs is not None or self.terms
-        return not is_for_license and 0 < len(self.keys) == len(dict(self.limits))
+        return not (is_for_license or self.product) and 0 < len(self.keys) == len(dict(self.limits))
+
+
+SoldProducts = Sequence[tuple[str, Price]]
+"""The products without seats of their own that a counted feature pays for first."""
+
+
+@dataclass(frozen=True)
+class _Reservation:
+    """A `reserve` rule as it applies to one feature. `product` is set if it is for that product."""
+
+    key: str
+    rule: PolicyRule
+    seats: int
+    product: str = ""
 
 
 @dataclass(frozen=True)
@@ -299,27 +316,61 @@ class Policy:
         return tuple((name, rule.seats) for rule in rules for name in split_names(rule.features))
 
     def quota_demand(
-        self, feature: str, person: PolicyClient, at: datetime, versions: int = 1
+        self,
+        feature: str,
+        person: PolicyClient,
+        at: datetime,
+        versions: int = 1,
+        product: str = "",
+        sold: SoldProducts = (),
     ) -> QuotaDemand | None:
         """Return the limits and reservations that apply to a checkout, or None if none do.
 
-        `versions` is the number of licensed versions of the feature. Seats are counted even toward
-        a limit or reservation that is not active now, because it may become active later.
+        `versions` is the number of licensed versions of the feature, and `product` is what its
+        seats pay for. Seats are counted even toward a limit or reservation that is not active now,
+        because it may become active later.
         """
         keys: dict[str, None] = {}
         limits = []
-        for rule in self.index_by_feature("limit").rules_for(feature):
+        for rule in self._list_limits(feature, product):
             if rule.matches(person):
                 whose = limit_counter_name(rule, person)
                 keys[f"{feature}/{whose}"] = None
                 if rule.schedule.is_active(at):
                     limits.append((f"{feature}/{whose}", rule.seats))
-        reserved = self.list_reservations(feature, at, versions)
+        reserved = self.list_reservations(feature, at, versions, sold)
         if reserved:
-            reserving = self.index_by_feature("reserve").rules_for(feature)
-            own = next((at for at, rule in enumerate(reserving) if rule.matches(person)), -1)
-            keys[reserved[own][0]] = None
+            usable = (r for r in self._list_reserving(feature, sold) if r.product in ("", product))
+            keys[next((r.key for r in usable if r.rule.matches(person)), reserved[-1][0])] = None
         return QuotaDemand(tuple(keys), tuple(limits), reserved) if keys else None
+
+    def _list_limits(self, feature: str, product: str) -> list[PolicyRule]:
+        """Return a feature's `limit` rules. One that also covers `product` counts only that."""
+        index = self.index_by_feature("limit")
+        if not product:
+            return index.rules_for(feature)
+        lines = {rule.line for rule in index.rules_for(product)}
+        return [rule for rule in index.rules_for(feature) if rule.line not in lines]
+
+    def _list_reserving(self, feature: str, sold: SoldProducts) -> list[_Reservation]:
+        """Return a feature's reservations in order, with the units for those of its products."""
+        index = self.index_by_feature("reserve")
+        found = [
+            _Reservation(f"{feature}/line {rule.line}", rule, rule.seats)
+            for rule in index.rules_for(feature)
+        ]
+        lines = {each.rule.line for each in found}
+        for name, price in sold:
+            for rule in index.rules_for(name):
+                if rule.line not in lines:
+                    # The seats may be checked out one by one, or all at once.
+                    units = max(
+                        rule.seats * (price.units_for(1) or 0), price.units_for(rule.seats) or 0
+                    )
+                    found.append(
+                        _Reservation(f"{feature}/{name}/line {rule.line}", rule, units, name)
+                    )
+        return sorted(found, key=lambda each: each.rule.line) if sold else found
 
     def can_recount_limits(self, feature: str) -> bool:
         """Return whether every existing checkout of a feature can be matched to its limits."""
@@ -330,7 +381,12 @@ class Policy:
         )
 
     def update_quota_keys(
-        self, feature: str, person: PolicyClient, keys: tuple[str, ...]
+        self,
+        feature: str,
+        person: PolicyClient,
+        keys: tuple[str, ...],
+        product: str = "",
+        sold: SoldProducts = (),
     ) -> tuple[str, ...]:
         """Return the quota counters of an existing checkout, whose user's LDAP groups may differ.
 
@@ -351,16 +407,18 @@ class Policy:
 
         found = [
             key
-            for rule in self.index_by_feature("limit").rules_for(feature)
+            for rule in self._list_limits(feature, product)
             if applies(rule, key := f"{feature}/{limit_counter_name(rule, person)}")
         ]
-        if reserving := self.index_by_feature("reserve").rules_for(feature):
-            own = (k for rule in reserving if applies(rule, k := f"{feature}/line {rule.line}"))
+        if reserving := self._list_reserving(feature, sold):
+            own = (
+                r.key for r in reserving if r.product in ("", product) and applies(r.rule, r.key)
+            )
             found.append(next(own, f"{feature}/{UNRESERVED_KEY}"))
         return tuple(dict.fromkeys(found))
 
     def list_reservations(
-        self, feature: str, at: datetime, versions: int = 1
+        self, feature: str, at: datetime, versions: int = 1, sold: SoldProducts = ()
     ) -> tuple[tuple[str, int], ...]:
         """Return a feature's reservations in order, as (quota counter key, seats) pairs.
 
@@ -369,12 +427,12 @@ class Policy:
         """
         found = [
             (
-                f"{feature}/line {rule.line}",
-                rule.seats * (versions if rule.version == EACH_VERSION else 1)
-                if rule.schedule.is_active(at) and not rule.lends
+                each.key,
+                each.seats * (versions if each.rule.version == EACH_VERSION else 1)
+                if each.rule.schedule.is_active(at) and not each.rule.lends
                 else 0,
             )
-            for rule in self.index_by_feature("reserve").rules_for(feature)
+            for each in self._list_reserving(feature, sold)
         ]
         return (*found, (f"{feature}/{UNRESERVED_KEY}", 0)) if found else ()
 

@@ -7,6 +7,8 @@ from msgspec import Struct
 from licraft.schema.servers import ServerList
 
 TIME_LIMIT = "time_limit"
+PRODUCT_CAP = "cap"
+"""The `cause` if a product has no seats left, so that more units would not help."""
 RELAY_FAILED = "relay_failed"
 """The `cause` if a request for a particular server got no response from it, and changed nothing."""
 

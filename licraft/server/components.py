@@ -40,6 +40,7 @@ from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.offline import OfflineCheckoutHandler
 from licraft.server.checkout.policy_evaluator import POLICY_RPC, PolicyEvaluator
+from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
@@ -137,9 +138,12 @@ class ClientComponents:
         grants.return_to_booking = job_steps.return_to_booking
         self.proof_signer = proof_signer = ProofSigner(context, lambda: license_manager.vendor_keys)
         codes = CodeSelector(replicated, license_manager, proof_signer)
-        self.access_rules = rules = PolicyEvaluator(replicated)
+        self.access_rules = rules = PolicyEvaluator(replicated, lambda: license_manager.terms)
+        self.pricing = pricing = Pricing(replicated, license_manager, proof_signer, codes)
         context.peers.register(POLICY_RPC, lambda _, text: rules.preload_from_peer(text))
-        self.quotas = quotas = QuotaClaimer(context, grants, rules, responses, proof_signer, codes)
+        self.quotas = quotas = QuotaClaimer(
+            context, grants, rules, responses, proof_signer, codes, license_manager
+        )
         # A checkout that a share covers needs its own quota claim before it moves.
         grants.before_handover = quotas.claim_before_handover
         moves.may_move = quotas.can_compute_claims
@@ -155,6 +159,7 @@ class ClientComponents:
             job_steps,
             license_manager,
             codes,
+            pricing,
         )
         checkins = CheckinProcessor(context, grants, seats.ledger_sync, seat_modes, quotas)
         remote = RemoteSeatBroker(context, lease, grants, moves, responses, seat_modes, checkins)
@@ -186,7 +191,7 @@ class ClientComponents:
             remote,
             forwarder,
         )
-        self.proofs = proofs = ProofIssuer(context, grants, checkins, proof_signer, codes)
+        self.proofs = proofs = ProofIssuer(context, grants, checkins, proof_signer, codes, pricing)
         self.terminator = terminator = CheckoutTerminator(
             context, grants, rules, seat_modes, checkins, events
         )
@@ -220,6 +225,7 @@ class ClientComponents:
             retries,
             quotas.shares,
             direct_claims,
+            license_manager,
         )
         self.multi_feature = MultiFeatureHandler(
             checkouts, grants, admission, responses, proofs, retries
@@ -233,9 +239,12 @@ class ClientComponents:
             proofs,
             license_manager,
             codes,
+            pricing,
             checkouts.checkout_for_offline,
         )
-        self.bookings = BookingManager(context, grants, responses, self.multi_feature, events)
+        self.bookings = BookingManager(
+            context, grants, responses, self.multi_feature, events, pricing
+        )
 
 
 class AdminComponents:

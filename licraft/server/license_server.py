@@ -25,6 +25,7 @@ from licraft.core.events import (
     BorrowEnded,
     BorrowOpened,
     CheckoutMoved,
+    GroupChanged,
     LicenseChanged,
     MembersChanged,
     QuotasChanged,
@@ -221,6 +222,7 @@ class LicenseServer:
                     CheckoutMoved: self.clients.seat_modes.on_checkout_moved,
                     OfferSeats: lambda event: grants.waiting.reevaluate_seat_groups(*event.offered),
                     QuotasChanged: lambda event: grants.waiting.mark_quotas_changed(event.quotas),
+                    GroupChanged: self._on_group_changed,
                     Solicit: lender.schedule_lend_response,
                     Claim: moves.on_handover_requested,
                     LicenseChanged: lambda _: license_manager.refresh(),
@@ -386,6 +388,13 @@ class LicenseServer:
         await self.activity.usage_log.close()
         if self.lease.is_up:
             self.seats.ledger_file.close_cleanly()
+
+    def _on_group_changed(self, event: GroupChanged) -> None:
+        """Update the members of a group of leveled checkouts, and the requests to join it."""
+        for id in event.repriced:
+            self.grants.update_leveled_units(id)
+        if self.grants.waiting.has_waiter_in_group(event.group):
+            self.grants.waiting.reevaluate_seat_groups(event.group)
 
     def _seats_in_use(self) -> dict[str, int]:
         """Return the number of seats in use by feature, omitting features with none."""

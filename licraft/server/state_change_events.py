@@ -21,6 +21,7 @@ from licraft.core.events import (
 )
 from licraft.core.license import CodeStatus
 from licraft.core.pool_held_seats import HoldPurpose
+from licraft.core.prices import requested_feature
 from licraft.replication.engine import EngineStatus
 from licraft.schema.audit import parse_audit_change
 from licraft.schema.events import EventKind, SeatChange
@@ -28,7 +29,7 @@ from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.responses import explain_license_status
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
-from licraft.server.events.stream import EventStream
+from licraft.server.events.stream import EventStream, product_view
 
 _MAX_FEATURES_NAMED = 5
 _DISTRIBUTION_ACTIONS = ("set_distribution", "add_allocations", "set_borrowing")
@@ -115,19 +116,22 @@ class ChangeEventEmitter:
                     count=event.count,
                     checkout=event.id,
                     client=public_client_info(event.client),
+                    product=product_view(event.product),
                 )
-            case CheckoutMoved(server=server, count=count) if (
-                server == self._context.name and count
-            ):
+            case CheckoutMoved(server=server, has_moved=True) if server == self._context.name:
+                claim = self._context.state.rights.held.get(event.id)
+                count = claim.count if claim is not None and claim.group else event.count
+                name = requested_feature(event.feature, event.product)
                 how = "took over" if event.adopted else "got"
                 self._events.emit(
                     EventKind.ADOPTED if event.adopted else EventKind.MOVED,
-                    f"{server} {how} a checkout of {event.feature} from {event.issuer}",
+                    f"{server} {how} a checkout of {name} from {event.issuer}",
                     feature=event.feature,
                     count=count,
                     checkout=event.id,
                     client=public_client_info(event.client),
                     other=event.issuer,
+                    product=product_view(event.product),
                 )
             case _:
                 pass
@@ -151,7 +155,9 @@ class ChangeEventEmitter:
     def _emit_offline_event(self, event: PoolHeldChanged) -> None:
         """Emit an event for the start or end of an offline checkout."""
         client = public_client_info(event.client)
-        whose = f"{event.count} of {event.feature}, with {client.user or client.host or 'somebody'}"
+        paid_for = f" for {event.product.feature}" if event.product else ""
+        holder = client.user or client.host or "somebody"
+        whose = f"{event.count} of {event.feature}{paid_for}, with {holder}"
         self._events.emit(
             EventKind.OFFLINE,
             f"{whose}: {event.end}" if event.end else f"{whose}, used offline",
@@ -160,6 +166,7 @@ class ChangeEventEmitter:
             checkout=event.id,
             client=client,
             reason=event.end,
+            product=product_view(event.product),
         )
 
     def _detect_license_changes(self) -> list[str]:

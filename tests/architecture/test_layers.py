@@ -34,7 +34,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "config": _BASE,
     "provisioning": (*_BASE, "config", "system.certificate_names"),
     "licensing": (*_BASE, "core", "schema"),
-    "policies": (*_BASE, "core.license_terms", "schema"),
+    "policies": (*_BASE, "core.license_terms", "core.prices", "schema"),
     "offline": (*_BASE, "schema"),
     "reports": ("schema", "util"),
     "replication": (*_BASE, "core", "schema", "system"),

@@ -79,7 +79,7 @@ def test_no_limit_is_exceeded_and_no_reservation_is_violated(steps):
         elif what == "lose":
             at = {id: right.servers for id, right in state.rights.held.items()}
             held = {id: each for id, each in held.items() if at[id] != (server,)}
-            release_server_quota_claims(state, server)
+            release_server_quota_claims(state, server, [])
         check(state, held)
 
 

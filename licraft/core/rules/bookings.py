@@ -7,6 +7,7 @@ recover them.
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 
 from licraft.core.command_outcomes import (
@@ -31,7 +32,6 @@ from licraft.core.license_terms import drop_seats
 from licraft.core.pool_held_seats import (
     MAX_POOL_HELD,
     Booking,
-    CheckoutsToBook,
     HoldEndReason,
     HoldPurpose,
     JobStepSeats,
@@ -41,6 +41,7 @@ from licraft.core.pool_held_seats import (
     job_of_checkout,
     job_step_checkout_id,
 )
+from licraft.core.prices import requested_feature
 from licraft.core.rules.checkout_moves import MAX_MOVE_HISTORY, record_checkout_move
 from licraft.core.rules.pool_held_seats import (
     free_held_seats,
@@ -80,7 +81,7 @@ def start_booking(state: PoolState, command: KeepBooking, events: list[Event]) -
     A server has acquired the seats as ordinary checkouts, which move to the booking.
     """
     booking, server = state.bookings.get(command.job), state.servers.get(command.server)
-    features = {feature: count for _, feature, count in command.checkouts}
+    features = _requested_seats(command)
     if server is None or is_step_checkout(command.job) or len(features) != len(command.checkouts):
         return NO_EFFECT
     if command.planned:
@@ -91,13 +92,13 @@ def start_booking(state: PoolState, command: KeepBooking, events: list[Event]) -
         booking = Booking(features, command.client, 0, command.lasts_s, until_s)
     else:
         return NO_EFFECT
-    if not _has_seats_to_book(state, server, command.checkouts):
+    if not _has_seats_to_book(state, server, command):
         return NO_EFFECT
     if would_exceed_pool_held_limits(state, server, len(features)):
         return refused_outcome(DenialCode.OVERLOADED)
     booking.index = state.index
     state.bookings[command.job] = booking
-    _move_checkouts_to_booking(state, server, command.job, command.checkouts, events)
+    _move_checkouts_to_booking(state, server, command, events)
     return DONE
 
 
@@ -117,10 +118,10 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
         for name, count in features.items()
         if booking.is_held and count > before.get(name, 0)
     }
-    coming = {feature: count for _, feature, count in command.checkouts}
+    coming = _requested_seats(command)
     if coming != lacking or len(coming) != len(command.checkouts):
         return NO_EFFECT  # A concurrent change was applied first.
-    if not _has_seats_to_book(state, server, command.checkouts):
+    if not _has_seats_to_book(state, server, command):
         return NO_EFFECT
     parts = {name: state.kept[booked_seats_id(command.job, name)] for name in before}
     if _would_take_seats_in_use(parts, features):
@@ -139,11 +140,16 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
             free_held_seats(
                 state, booked_seats_id(command.job, name), HoldEndReason.RETURNED, events
             )
-        elif part.count > features[name]:
+        elif part.product is not None and part.product.seats > features[name]:
+            part.product = part.product._replace(seats=features[name])
+            surplus = part.count - max(0, command.reduced_units.get(name, part.count))
+            count = max(0, min(surplus, part.idle_count))
+            shrink_held_seats(state, booked_seats_id(command.job, name), count, events)
+        elif part.product is None and part.count > features[name]:
             shrink_held_seats(
                 state, booked_seats_id(command.job, name), part.count - features[name], events
             )
-    _move_checkouts_to_booking(state, server, command.job, command.checkouts, events)
+    _move_checkouts_to_booking(state, server, command, events)
     return DONE
 
 
@@ -164,7 +170,9 @@ def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> C
         freed += free_held_seats(state, id, command.why, events)
         if right is not None:
             for step, seats in lent.items():
-                theirs = replace(right.shrunk_to(seats.count), servers=(seats.server,))
+                theirs = replace(
+                    right.shrunk_to(seats.count, seats.product), servers=(seats.server,)
+                )
                 state.rights.add_claim(step, theirs)
                 right = replace(right, terms=drop_seats(right.terms, seats.count))
     return CommandOutcome(CommandEffect.DONE, freed)
@@ -173,8 +181,8 @@ def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> C
 @rule_for(LendBooked)
 def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]) -> CommandOutcome:
     """Move seats from a job's booking to the requesting server, for one of the job's steps."""
-    job = job_of_checkout(command.id)
-    kept, booking = state.kept.get(booked_seats_id(job, command.feature)), state.bookings.get(job)
+    job, name = job_of_checkout(command.id), requested_feature(command.feature, command.product)
+    kept, booking = state.kept.get(booked_seats_id(job, name)), state.bookings.get(job)
     server, seats = state.servers.get(command.server), state.table.features.get(command.feature)
     if kept is None or seats is None or server is None or not server.may_grant:
         return NO_EFFECT
@@ -185,17 +193,26 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
         return NO_EFFECT
     if seats.excess_seats or seats.status is not CodeStatus.VALID:
         return refused_outcome(DenialCode.NOT_LICENSED)
-    if not 1 <= command.count <= kept.idle_count:
+    if kept.feature != command.feature or not kept.can_lend(command.count, command.product):
         return refused_outcome(DenialCode.NO_SEATS, kept.idle_count)
     seats.move_from_pool_held(command.count, server.name)
-    kept.lent[command.id] = JobStepSeats(server.name, command.count, command.client)
+    kept.lent[command.id] = JobStepSeats(
+        server.name, command.count, command.client, command.product
+    )
     for other in state.servers.values():
         if command.id in other.gone:  # Redirect this step's old tokens to the new server.
             other.gone[command.id] = (server.name, state.index)
     record_checkout_move(state, command.id, None, server)
     events += (
         CheckoutMoved(
-            command.id, seats.feature, command.count, command.client, "", server.name, False
+            command.id,
+            seats.feature,
+            command.count,
+            command.client,
+            "",
+            server.name,
+            False,
+            product=command.product,
         ),
         AllocationsChanged(seats.feature),
     )
@@ -208,7 +225,10 @@ def return_booked_seats(
 ) -> CommandOutcome:
     """Return the seats of a finished job step to the job's booking."""
     kept = state.kept.get(booked_seats_id(job_of_checkout(command.id), command.feature))
-    server, seats = state.servers.get(command.server), state.table.features.get(command.feature)
+    server, seats = (
+        state.servers.get(command.server),
+        state.table.features.get(kept.feature) if kept else None,
+    )
     lent = kept.lent.get(command.id) if kept is not None else None
     if kept is None or lent is None or seats is None or server is None:
         return NO_EFFECT
@@ -217,7 +237,9 @@ def return_booked_seats(
     if len(server.gone) >= MAX_MOVE_HISTORY:
         return refused_outcome(DenialCode.OVERLOADED)
     del kept.lent[command.id]
-    move_checkout_to_pool(state, seats, server, command.id, lent.count, lent.client, events)
+    move_checkout_to_pool(
+        state, seats, server, command.id, lent.count, lent.client, lent.product, events
+    )
     return CommandOutcome(CommandEffect.DONE, lent.count)
 
 
@@ -233,36 +255,46 @@ def reclaim_job_step_seats(state: PoolState, server: str) -> None:
                 seats.move_to_pool_held(server, left)
 
 
-def _has_seats_to_book(state: PoolState, server: ServerState, checkouts: CheckoutsToBook) -> bool:
-    """Return whether the server's allocations cover the checkouts that are to be booked."""
-    table = state.table.features
+def _requested_seats(command: KeepBooking | ChangeBooking) -> dict[str, int]:
+    """Return the seats that a command's checkouts add, by the names that the booking uses."""
+    products = command.products
+    return dict(
+        products[id][:2] if id in products else (feature, count)
+        for id, feature, count in command.checkouts
+    )
+
+
+def _has_seats_to_book(
+    state: PoolState, server: ServerState, command: KeepBooking | ChangeBooking
+) -> bool:
+    """Return whether the server's allocations cover the checkouts, and they fit the booking."""
+    table, total = state.table.features, Counter[str]()
+    for id, feature, count in command.checkouts:
+        product = command.products.get(id)
+        known = state.kept.get(booked_seats_id(command.job, requested_feature(feature, product)))
+        if feature not in table or is_step_checkout(id) or count < (0 if product else 1):
+            return False
+        if (known and known.feature != feature) or state.rights.is_member_at(id, server.name):
+            return False
+        total[feature] += count
     return all(
-        feature in table
-        and not is_step_checkout(id)
-        and 1 <= count <= table[feature].allocations.get(server.name, 0)
-        for id, feature, count in checkouts
+        count <= table[name].allocations.get(server.name, 0) for name, count in total.items()
     )
 
 
 def _would_take_seats_in_use(parts: dict[str, PoolHeldSeats], features: dict[str, int]) -> bool:
     """Return whether job steps are using more seats than the changed booking would have."""
-    return any(part.count - part.idle_count > features.get(name, 0) for name, part in parts.items())
+    return any(part.used_by_steps > features.get(name, 0) for name, part in parts.items())
 
 
 def _move_checkouts_to_booking(
-    state: PoolState, server: ServerState, job: str, checkouts: CheckoutsToBook, events: list[Event]
+    state: PoolState, server: ServerState, command: KeepBooking | ChangeBooking, events: list[Event]
 ) -> None:
     """Move the seats of a server's checkouts into a job's booking."""
-    booking = state.bookings[job]
+    job, booking = command.job, state.bookings[command.job]
     client, until_s = booking.client, booking.until_s
-    for id, feature, count in checkouts:
+    for id, feature, count in command.checkouts:
         kept = PoolHeldSeats(HoldPurpose.BOOKING, feature, count, client, until_s, until_s, job)
-        hold_checkout_seats(
-            state,
-            state.table.features[feature],
-            server,
-            id,
-            kept,
-            booked_seats_id(job, feature),
-            events,
-        )
+        kept.product = command.products.get(id)
+        entry = booked_seats_id(job, kept.requested_feature)
+        hold_checkout_seats(state, state.table.features[feature], server, id, kept, entry, events)

@@ -11,6 +11,7 @@ from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandEffect, Comman
 from licraft.core.commands import Adopt, Claim, ForgetMoves, HandOver
 from licraft.core.events import AllocationsChanged, CheckoutMoved, Event
 from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout
+from licraft.core.prices import requested_feature
 from licraft.core.rules.quota import move_claim
 from licraft.core.rules.registry import rule_for
 from licraft.core.state import PoolState, ServerState, ServerStatus
@@ -44,7 +45,7 @@ def hand_over_checkout(state: PoolState, command: HandOver, events: list[Event])
         return NO_EFFECT
     if not _is_active_and_not_restarted(server, command.server_incarnation) or server.removing:
         return NO_EFFECT
-    if not command.count:
+    if not command.count and command.product is None:
         events.append(_make_checkout_moved_event(command))
         return DONE
     if len(issuer.gone) >= MAX_MOVE_HISTORY:
@@ -131,9 +132,12 @@ def _move_checkout(
     events: list[Event],
 ) -> CommandOutcome:
     """Move a checkout's seats and quota claim from the server `issuer` to `server`."""
-    seats = state.table.features.get(command.feature)
-    if seats is None or not 1 <= command.count <= seats.allocations.get(issuer.name, 0):
+    seats, product = state.table.features.get(command.feature), command.product
+    fewest = 1 if product is None else 0
+    if seats is None or not fewest <= command.count <= seats.allocations.get(issuer.name, 0):
         return NO_EFFECT
+    if product and product.is_leveled and not state.rights.is_member_at(command.id, issuer.name):
+        return NO_EFFECT  # Its group no longer pays for it.
     seats.move(issuer.name, server.name, command.count)
     if isinstance(command, Adopt) and state.version >= 2:
         # A down server's last usage report still includes the adopted seats.
@@ -141,7 +145,8 @@ def _move_checkout(
             0, issuer.in_use.get(command.feature, 0) - command.count
         )
     move_claim(state, seats, command.id, command.count, issuer.name, server.name)
-    booked = state.kept.get(booked_seats_id(job_of_checkout(command.id), command.feature))
+    name = requested_feature(command.feature, product)
+    booked = state.kept.get(booked_seats_id(job_of_checkout(command.id), name))
     if booked is not None and command.id in booked.lent:
         booked.lent[command.id].server = server.name
     record_checkout_move(state, command.id, issuer, server, adopted=isinstance(command, Adopt))
@@ -161,6 +166,7 @@ def _make_checkout_moved_event(command: Adopt | HandOver) -> CheckoutMoved:
         isinstance(command, Adopt),
         isinstance(command, HandOver) and command.revoked,
         command.since_s if isinstance(command, HandOver) else 0.0,
+        command.product,
     )
 
 

@@ -132,19 +132,27 @@ def _mark_terms_for_recount(state: PoolState, before: dict[str, SeatsByVersion])
     Their current checkouts may have no quota claim, so no terms are handed out until the servers
     have reported them. That concerns a feature that had seats in service (`before`), if it has
     several codes and one of them changed, or if its license has shrunk below the seats in service.
+    The same goes for a feature that pays for a product with a new cap.
     Return whether there is such a feature.
     """
     which = (state.pool, state.pool_day, state.pool_key, state.version)
     statuses = license_code_statuses(state.license, *which)
     by_feature: dict[str, list[tuple[LicenseCode, CodeStatus]]] = {}
+    capped: dict[str, set[str]] = {}
     for code, status in zip(state.license.codes, statuses, strict=True):
-        by_feature.setdefault(code.feature, []).append((code, status))
+        if code.price is None:
+            by_feature.setdefault(code.feature, []).append((code, status))
+        elif code.price.cap is not None and status in (CodeStatus.VALID, CodeStatus.SUPERSEDED):
+            capped.setdefault(code.price.paid_with, set()).add(code.feature)
     is_any_marked = False
     for feature, seats in state.table.features.items():
         old_digest = seats.codes_digest
         _record_codes(seats, by_feature.get(feature, []))
+        has_new_cap = feature in capped and not capped[feature].issubset(seats.capped_products)
+        seats.capped_products = tuple(sorted(capped[feature])) if feature in capped else ()
         if feature in before and (
-            seats.codes_digest not in ("", old_digest)
+            has_new_cap
+            or seats.codes_digest not in ("", old_digest)
             or (seats.excess_seats and seats.entitled and seats.versions != before[feature])
         ):
             seats.recounts_terms = is_any_marked = True

@@ -28,6 +28,7 @@ from licraft.core.pool_held_seats import (
     PoolHeldSeats,
     is_step_checkout,
 )
+from licraft.core.prices import Product
 from licraft.core.rules import seat_borrowing
 from licraft.core.rules.checkout_moves import MAX_MOVE_HISTORY, record_checkout_move
 from licraft.core.rules.quota import move_claim
@@ -47,16 +48,24 @@ def start_offline_checkout(
     server = state.servers.get(command.server)
     if seats is None or server is None or command.id in state.kept or is_step_checkout(command.id):
         return NO_EFFECT
-    if not 1 <= command.count <= seats.allocations.get(command.server, 0):
+    product = command.product
+    if not (0 if product else 1) <= command.count <= seats.allocations.get(command.server, 0):
+        return NO_EFFECT
+    if state.rights.is_member_at(command.id, command.server):
         return NO_EFFECT
     if would_exceed_pool_held_limits(state, server, 1):
         return refused_outcome(DenialCode.OVERLOADED)
     if command.most is not None:
-        others = state.kept.values()
-        alike = [
-            k.count for k in others if (k.feature, k.group) == (command.feature, command.group)
-        ]
-        if sum(alike) + command.count > command.most:
+        others = [kept for kept in state.kept.values() if kept.group == command.group]
+        alike, count = [k.count for k in others if k.feature == command.feature], command.count
+        if command.limits_product:
+            name, count = product[:2] if product else (command.feature, count)
+            alike = [
+                k.requested_count
+                for k in others
+                if k.requested_feature == name and not k.written_off
+            ]
+        if sum(alike) + count > command.most:
             return refused_outcome(DenialCode.LIMIT_REACHED, sum(alike))
     kept = PoolHeldSeats(
         HoldPurpose.OFFLINE,
@@ -69,6 +78,7 @@ def start_offline_checkout(
         command.group,
         since_s=state.time_s,
         vendor=command.vendor,
+        product=product,
     )
     hold_checkout_seats(state, seats, server, command.id, kept, command.id, events)
     return DONE
@@ -113,7 +123,7 @@ def end_offline_checkout(state: PoolState, command: EndKept, events: list[Event]
         return refused_outcome(DenialCode.NOT_LICENSED)
     count = free_held_seats(state, command.id, command.why, events)
     if command.why is HoldEndReason.WRITTEN_OFF:
-        kept.written_off, kept.count = count, 0
+        kept.written_off, kept.count = count or kept.requested_count, 0
         state.kept[command.id] = kept
     return CommandOutcome(CommandEffect.DONE, count)
 
@@ -149,10 +159,20 @@ def hold_checkout_seats(
     known = state.kept.setdefault(id, kept)
     if known is not kept:
         known.count += kept.count
+        if known.product is not None:
+            known.product = known.product._replace(seats=known.product.seats + kept.requested_count)
     move_claim(state, seats, checkout, kept.count, server.name, "")
     state.rights.merge_claims(id, checkout)
-    move_checkout_to_pool(state, seats, server, checkout, kept.count, kept.client, events)
-    events.append(PoolHeldChanged(id, kept.purpose, kept.feature, kept.count, kept.client))
+    move_checkout_to_pool(
+        state, seats, server, checkout, kept.count, kept.client, kept.product, events
+    )
+    events.append(_describe_change(id, kept, ""))
+
+
+def _describe_change(id: str, kept: PoolHeldSeats, end: str) -> PoolHeldChanged:
+    return PoolHeldChanged(
+        id, kept.purpose, kept.feature, kept.count, kept.client, end, kept.product
+    )
 
 
 def move_checkout_to_pool(
@@ -162,6 +182,7 @@ def move_checkout_to_pool(
     checkout: str,
     count: int,
     client: ClientIdentity,
+    product: Product | None,
     events: list[Event],
 ) -> None:
     """Move a checkout's seats from a server to the pool, for offline use or a booking.
@@ -173,7 +194,9 @@ def move_checkout_to_pool(
     seats.retire_excess_seats(state.reclaimable_servers())
     record_checkout_move(state, checkout, server, None)
     events += (
-        CheckoutMoved(checkout, seats.feature, count, client, server.name, "", False),
+        CheckoutMoved(
+            checkout, seats.feature, count, client, server.name, "", False, product=product
+        ),
         AllocationsChanged(seats.feature),
     )
 
@@ -185,7 +208,7 @@ def free_held_seats(state: PoolState, id: str, why: HoldEndReason, events: list[
     """
     kept = state.kept.pop(id)
     state.rights.remove_claim(id)
-    events.append(PoolHeldChanged(id, kept.purpose, kept.feature, kept.count, kept.client, why))
+    events.append(_describe_change(id, kept, why))
     _return_to_free_pool(state, kept.feature, kept.idle_count, events)
     return kept.idle_count
 
@@ -194,7 +217,7 @@ def shrink_held_seats(state: PoolState, id: str, count: int, events: list[Event]
     """Move `count` offline or booked seats from the entry `id` to the free pool."""
     kept = state.kept[id]
     kept.count -= count
-    state.rights.shrink_claim(id, kept.count)
+    state.rights.shrink_claim(id, kept.count, kept.product)
     _return_to_free_pool(state, kept.feature, count, events)
 
 

@@ -6,6 +6,7 @@ release quota claims.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from licraft.core.allocation_table import FeatureSeats
@@ -20,7 +21,9 @@ from licraft.core.commands import EndRights, NoteRights, TakeRight
 from licraft.core.events import Event, QuotasChanged
 from licraft.core.license_terms import SeatsByTerms, choose_terms, free_seats_within_limits
 from licraft.core.pool_held_seats import is_step_checkout
+from licraft.core.prices import ProductClaim, ProductDemand
 from licraft.core.quota import QuotaClaim
+from licraft.core.rules import leveling
 from licraft.core.rules.registry import rule_for
 from licraft.core.state import PoolState
 
@@ -35,12 +38,57 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
     """
     old = state.rights.held.get(command.instead_of)
     if old is None:
-        return _try_add_quota_claim(state, command)
+        return _try_claim(state, command, events)
     # Ignore the claim being replaced during the check, but keep it until its checkout ends.
     state.rights.remove_claim(command.instead_of)
-    outcome = _try_add_quota_claim(state, command)
+    if old.group:  # Its units stay with its group.
+        state.rights.add_claim(command.instead_of, replace(old, product=None))
+    outcome = _try_claim(state, command, events)
+    if old.group:
+        state.rights.remove_claim(command.instead_of)
     state.rights.add_claim(command.instead_of, old)
     return outcome
+
+
+def _try_claim(state: PoolState, command: TakeRight, events: list[Event]) -> CommandOutcome:
+    if command.product is not None:
+        return _try_claim_product(state, command, command.product, events)
+    known = state.rights.held.get(command.id)
+    if known is not None and known.product is not None and known.feature != command.feature:
+        return NO_EFFECT
+    return _try_add_quota_claim(state, command)
+
+
+def _try_claim_product(
+    state: PoolState, command: TakeRight, demand: ProductDemand, events: list[Event]
+) -> CommandOutcome:
+    """Claim seats of a product together with their units, and join its group if it is leveled."""
+    rights, new, seats = state.rights, demand.claim, state.table.features.get(command.feature)
+    if seats is None or command.sequence != state.license.sequence or new.seats < 1:
+        return NO_EFFECT
+    # Two checkouts must never share a claim for a product, or one of them would be free.
+    if command.id in rights.held or command.count < 0:
+        return NO_EFFECT
+    if (demand.cap is not None and seats.recounts_terms) or (new.keys and _is_recounting(state)):
+        return NO_EFFECT
+    for quota in rights.iter_product_quotas(command.feature, demand):
+        if quota.room < new.seats:
+            return refused_outcome(DenialCode.LIMIT_REACHED, quota.most - quota.room)
+    if new.group:
+        if (cost := leveling.find_join_cost(state, command, demand)) is None:
+            return refused_outcome(DenialCode.NO_SEATS)
+        if cost != command.count:
+            command = replace(command, count=cost)
+    if not command.count:
+        command = replace(command, limits=(), reserved=(), proofs=None, terms=None)
+    outcome = _try_add_quota_claim(state, command)
+    if outcome is DONE and new.group:
+        leveling.join_group(state, command, demand, events)
+    return outcome
+
+
+def _is_recounting(state: PoolState) -> bool:
+    return any(s.name not in state.rights.noted and s.is_active for s in state.servers.values())
 
 
 def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome:
@@ -50,7 +98,7 @@ def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome
         return NO_EFFECT
     known = rights.held.get(id)
     if command.keys and (known is None or not known.keys):
-        if any(s.name not in rights.noted and s.is_active for s in state.servers.values()):
+        if _is_recounting(state):
             return NO_EFFECT
         lack = rights.find_exceeded_quota(
             count, seats.deployed, command.keys, command.limits, command.reserved, state.version
@@ -80,7 +128,13 @@ def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome
     is_for_license = command.proofs is not None or command.terms is not None
     server = "" if is_for_license and id in state.kept else command.server
     right = QuotaClaim(
-        (server,), command.feature, count, command.keys, command.version, command.proofs is not None
+        (server,),
+        command.feature,
+        count,
+        command.keys,
+        command.version,
+        command.proofs is not None,
+        product=command.product.claim if command.product else None,
     )
     if command.terms is None or (known is not None and not _needs_new_terms(command, known)):
         rights.add_claim(id, right)
@@ -130,21 +184,31 @@ def add_quota_claims_for_existing_checkouts(
     terms_by_id = {id: (key, is_proved) for id, key, is_proved in command.terms}
     rekeyed, freed = set(command.rekeyed), list[str]()
     for id, feature, count, keys in command.checkouts:
+        product = command.products.get(id)
         if id in rekeyed and (old := rights.held.get(id)) is not None:
             rights.remove_claim(id)
-            rights.add_claim(id, replace(old, keys=keys))
-            freed += (key for key in old.keys if key not in keys)
+            rights.add_claim(id, old.without_keys())
+            new_keys = keys + (product.keys if product else ())
+            freed += (key for key in old.all_keys if key not in new_keys)
         seats = state.table.features.get(feature)
         version = seats.uncounted if seats is not None else None
         kept = state.kept.get(id) if state.version >= 4 else None
-        claim = QuotaClaim((command.server,), feature, count, keys, version)
+        if (
+            product is not None
+            and product.group
+            and not _add_member(state, id, feature, count, product)
+        ):
+            product = replace(product, group="")
+        claim = QuotaClaim((command.server,), feature, count, keys, version, product=product)
         if kept is not None:
-            claim = QuotaClaim(("",), kept.feature, kept.count, keys, version)
+            if product is not None and kept.product is not None:
+                product = replace(product, seats=kept.product.seats)
+            claim = QuotaClaim(("",), kept.feature, kept.count, keys, version, product=product)
         if id in terms_by_id:
             key, proved = terms_by_id[id]
             terms: SeatsByTerms = ((key, rights.held.get(id, claim).count),)
             claim = replace(claim, proved=proved, terms=terms, proved_terms=terms if proved else ())
-        if kept is None or kept.count:
+        if kept is None or kept.count or (kept.product and not kept.written_off):
             rights.add_claim(id, claim)
     if freed:
         events.append(QuotasChanged(tuple(freed)))
@@ -154,18 +218,45 @@ def add_quota_claims_for_existing_checkouts(
     return DONE
 
 
+def _add_member(state: PoolState, id: str, feature: str, count: int, new: ProductClaim) -> bool:
+    """Add lingering seats to the group of the checkout that they succeed, if it still exists."""
+    group = state.rights.groups.get(new.group)
+    if (
+        group is None
+        or group.feature != feature
+        or count
+        or id in state.rights.held
+        or id in state.kept
+    ):
+        return False
+    state.rights.groups[new.group] = replace(group, members=(*group.members, id))
+    return True
+
+
 @rule_for(EndRights)
 def release_quota_claims(
     state: PoolState, command: EndRights, events: list[Event]
 ) -> CommandOutcome:
     """Release the quota claims of checkouts that have ended at a server."""
-    keys: list[str] = []
-    for id in command.ids:
-        keys += state.rights.held[id].keys if id in state.rights.held else ()
-        state.rights.remove_server_from_claim(id, command.server)
-    if keys:
+    if keys := _release_claims(state, command.ids, command.server, events):
         events.append(QuotasChanged(tuple(keys)))
     return DONE
+
+
+def _release_claims(
+    state: PoolState, ids: Iterable[str], server: str, events: list[Event]
+) -> list[str]:
+    """Release a server's claims, and return the counters that they were in."""
+    rights, keys, leveled = state.rights, list[str](), {}
+    for id in ids:
+        if (claim := rights.held.get(id)) is not None:
+            keys += claim.all_keys
+            rights.remove_server_from_claim(id, server)
+            if claim.product is not None and claim.group and id not in rights.held:
+                leveled[id] = claim
+    if leveled:
+        leveling.leave_groups(state, leveled, server, events)
+    return keys
 
 
 def move_claim(
@@ -183,10 +274,9 @@ def move_claim(
     state.rights.remove_server_from_claim(id, issuer)
 
 
-def release_server_quota_claims(state: PoolState, server: str) -> None:
+def release_server_quota_claims(state: PoolState, server: str, events: list[Event]) -> None:
     """Release all quota claims of a server, once no client can be using its seats."""
-    for id in list(state.rights.held):
-        state.rights.remove_server_from_claim(id, server)
+    _release_claims(state, list(state.rights.held), server, events)
     _finish_quota_recount_if_complete(state)
 
 

@@ -121,8 +121,8 @@ def restore_backup_part(
             features[kept.feature].deployed += kept.count
             features[kept.feature].commuters += kept.count
             changed[kept.feature] = None
-        if (right := part.rights.held.get(id)) is not None:
-            state.rights.add_claim(id, replace(right, keys=(), servers=("",)))
+        if (right := part.rights.held.get(id)) is not None and not right.group:
+            state.rights.add_claim(id, replace(right.without_keys(), servers=("",)))
     state.bookings |= {
         job: _copy_booking_with_new_index(state, booking) for job, booking in part.bookings.items()
     }
@@ -182,7 +182,7 @@ def _is_valid_backup_part(state: PoolState, part: PoolState) -> bool:
         for feature in booking.features if booking.is_held else ():
             id = booked_seats_id(job, feature)
             found = part.kept.get(id) or state.kept.get(id)
-            if is_step_checkout(job) or found is None or found.feature != feature:
+            if is_step_checkout(job) or found is None or found.requested_feature != feature:
                 return False
     return True
 

@@ -129,7 +129,7 @@ def reclaim_server_seats(state: PoolState, command: Reclaim, events: list[Event]
         return NO_EFFECT
     server.reclaimed = True
     server.in_use = {}
-    quota.release_server_quota_claims(state, server.name)
+    quota.release_server_quota_claims(state, server.name, events)
     bookings.reclaim_job_step_seats(state, server.name)
     events.append(command)
     for seats in state.table.features.values():

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import partial
 
-from msgspec import UNSET
+from msgspec import UNSET, structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
@@ -30,12 +30,17 @@ from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.id_generator import strip_generated_id
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.paid_request import (
+    PaidRequest,
+    original_request,
+    product_of,
+)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
-from licraft.server.checkout.wait_evaluator import GrantPlans, WaitEvaluator
+from licraft.server.checkout.wait_evaluator import GrantPlans, WaitEvaluator, list_needed_seats
 from licraft.server.consensus.table_publisher import TablePublisher
 from licraft.server.context import ServerContext
 from licraft.server.events.denials import DenialTracker
@@ -88,7 +93,9 @@ class SeatAcquirer:
         self._steps = steps
         self._modes = modes
         self.remote = remote
-        self.evaluator = WaitEvaluator(context, grants, admission, responses, rules, steps, modes)
+        self.evaluator = WaitEvaluator(
+            context, grants, admission, responses, rules, steps, modes, claimer
+        )
         self._publishers = (
             TablePublisher(context, grants.waiting.quota_waiters),
             TablePublisher(context, modes.offers),
@@ -123,14 +130,14 @@ class SeatAcquirer:
             while done is None:
                 done = await self._try_acquire_with_rollback(attempt)
                 if attempt.withdrawal is not None and not isinstance(done, list):
-                    detail = "a retry of this request has taken its place"
-                    done = acquire_request.parts[0], Problem(409, DenialCode.SUPERSEDED, detail)
+                    done = _superseded(attempt)
                 elif (
                     isinstance(done, tuple)
                     and done[1].code in _CAPACITY_DENIALS
                     and not attempt.is_final_check
                 ):
-                    attempt.is_final_check, done = True, None
+                    attempt.is_final_check = not await self._have_groups_changed(attempt, done[0])
+                    done = None
         finally:
             if self._running.get(key) is attempt:
                 del self._running[key]
@@ -142,9 +149,25 @@ class SeatAcquirer:
                 self._waiting.dequeue(waiter)
             if waiter.condition.feature:
                 self._grants.serve_queue(self._grants.queue(waiter.condition.feature))
-        if isinstance(done, tuple) and done[1].code == DenialCode.NO_SEATS:
+        if (
+            isinstance(done, tuple)
+            and done[1].code == DenialCode.NO_SEATS
+            and acquire_request.is_counted
+        ):
             self._grants.queue(done[0].feature).denied += 1
         return done
+
+    async def _have_groups_changed(self, attempt: AcquireAttempt, request: CheckoutRequest) -> bool:
+        """Before a denial, return whether units were freed in entries that were not yet applied.
+
+        No other server is asked for the units of leveled checkouts, since the pool holds them.
+        """
+        seats = self._context.state.table.features.get(request.feature)
+        if seats is None or not seats.leveled or attempt.has_caught_up or attempt.timeouts.resumes:
+            return False
+        attempt.has_caught_up, before = True, seats.leveled
+        await self._claimer.catch_up()
+        return seats.leveled < before
 
     async def withdraw(self, parts: Sequence[CheckoutRequest], client: ClientIdentity) -> float:
         """End a request in progress, and return how long it has waited, or 0 if there is none.
@@ -164,13 +187,13 @@ class SeatAcquirer:
 
         A client that was already waiting, on any server, gets its earlier queue position back.
         """
-        id, seats = (
-            acquire_request.parts[0].id or "",
-            {part.feature: part.count for part in acquire_request.parts},
-        )
+        id, seats = acquire_request.parts[0].id or "", dict[str, int]()
+        id += f"/{acquire_request.rank}" if acquire_request.rank else ""
+        for part in acquire_request.parts:
+            seats[part.feature] = seats.get(part.feature, 0) + part.count
         now = self._context.now()
         waited = [
-            self._denials.record_wait(strip_generated_id(part))
+            self._denials.record_wait(strip_generated_id(original_request(part)))
             for part in acquire_request.parts
             if part.waited
         ]
@@ -226,7 +249,7 @@ class SeatAcquirer:
             if (done := await self._check_quotas_at_deadline(attempt, request, plan)) is not True:
                 return (request, done) if isinstance(done, Problem) else None
         needed, condition = (
-            _select_requests_needing_seats(plans),
+            list_needed_seats(plans),
             self.evaluator.wait_condition(attempt, plans),
         )
         is_short = any(
@@ -245,20 +268,39 @@ class SeatAcquirer:
         if (denial := await self._wait_in_queue(attempt, condition)) is not None:
             has_moved = attempt.has_waited and not attempt.is_final_check
             feature = attempt.waiter.condition.feature if has_moved else condition.feature
-            request = next(
-                part for part in attempt.acquire_request.parts if part.feature == feature
-            )
+            request = self._find_part_to_deny(attempt, feature)
             return request, self._admission.build_denial(denial, request)
         plans = self.evaluator.plan_all(attempt)
         if (
             isinstance(plans, tuple)
-            or not _select_requests_needing_seats(plans)
-            or not all(map(attempt.has_seats_for, _select_requests_needing_seats(plans)))
+            or not list_needed_seats(plans)
+            or not all(map(attempt.has_seats_for, list_needed_seats(plans)))
         ):
             return None
         return await self._commit_prerequisites_then_grant(attempt, plans)
 
+    def _find_part_to_deny(self, attempt: AcquireAttempt, feature: str) -> CheckoutRequest:
+        """Return the request for all the seats of `feature` that an attempt has waited for."""
+        parts = list(attempt.acquire_request.parts)
+        if any(part.booking or isinstance(part, PaidRequest) for part in parts):
+            plans = self.evaluator.plan_all(attempt)
+            parts = ([] if isinstance(plans, tuple) else list_needed_seats(plans)) + parts
+        return next((part for part in parts if part.feature == feature), parts[0])
+
     async def _commit_prerequisites_then_grant(
+        self, attempt: AcquireAttempt, plans: GrantPlans
+    ) -> _PassResult:
+        race = attempt.acquire_request.race
+        if race is None:
+            return await self._commit_all_then_grant(attempt, plans)
+        async with race.lock:
+            if race.is_decided:
+                return _superseded(attempt)
+            done = await self._commit_all_then_grant(attempt, plans)
+            race.is_decided = race.is_decided or isinstance(done, list)
+            return done
+
+    async def _commit_all_then_grant(
         self, attempt: AcquireAttempt, plans: GrantPlans
     ) -> _PassResult:
         # Join remote shared seats last, because undoing that takes another RPC.
@@ -297,9 +339,14 @@ class SeatAcquirer:
         waiter.set_aside = partial(context.run, self._set_aside_all_seats, attempt)
         if is_new and waits:
             for part in acquire_request.parts:
-                self._denials.record_wait(strip_generated_id(part))
-            self._announce(waiter)
-        elif not (is_new or attempt.has_waited) and condition.reason in _NO_SEATS_WAIT_REASONS:
+                self._denials.record_wait(strip_generated_id(original_request(part)))
+            if acquire_request.is_counted:
+                self._announce(waiter)
+        elif (
+            acquire_request.is_counted
+            and not (is_new or attempt.has_waited)
+            and condition.reason in _NO_SEATS_WAIT_REASONS
+        ):
             # The client's previous request timed out, but the client is still waiting.
             queue.denied = max(0, queue.denied - 1)
         attempt.has_waited = True
@@ -333,7 +380,7 @@ class SeatAcquirer:
         This runs when the request's turn in the queue comes. No other request can take held seats.
         """
         plans = self.evaluator.plan_all(attempt)
-        needed = [] if isinstance(plans, tuple) else _select_requests_needing_seats(plans)
+        needed = [] if isinstance(plans, tuple) else list_needed_seats(plans)
         if not any(self.evaluator.is_short_of_seats(attempt.waiter, request) for request in needed):
             attempt.set_aside(needed)
 
@@ -381,7 +428,11 @@ class SeatAcquirer:
         ):
             return denial
         # The log may contain checkins that this server has not applied yet, so propose the claim
-        # and let the state machine decide.
+        # and let the state machine decide. A leveled claim cannot be made without its seats.
+        if _is_leveled(request) or plan.freed < 0:
+            attempt.was_rejected = True
+            await self._claimer.catch_up()
+            return False
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
     def _find_quota_denial(self, request: CheckoutRequest, plan: GrantPlan) -> Problem | None:
@@ -389,6 +440,8 @@ class SeatAcquirer:
         if plan.kind is GrantKind.BOOKED and request.booking:
             return self._steps.check_availability(request, request.booking)
         demand, old = plan.demand, plan.checkout
+        if plan.freed < 0:
+            request = structs.replace(request, count=request.count - plan.freed)
         return None if demand is None else self._claimer.predict_denial(request, demand, old)
 
     # -- committing -------------------------------------------------------------------------
@@ -427,10 +480,16 @@ class SeatAcquirer:
         """
         id, client = request.id or "", attempt.acquire_request.client
         if plan.kind is GrantKind.BOOKED:
-            effect = await self._steps.take_booked_seats(id, request.feature, request.count, client)
+            effect = await self._steps.take_booked_seats(
+                id, request.feature, request.count, client, product_of(request)
+            )
         elif plan.demand is None or id in attempt.claimed_ids:
             return True
         else:
+            if _is_leveled(request):
+                if request.count and not attempt.has_seats_for(request):
+                    return False
+                attempt.hand_over_seats(request)
             ids = [id] if plan.checkout is None else [id, plan.checkout.id]
             attempt.pinned_claim_ids += ids
             self._claimer.pin_claims(ids)
@@ -442,7 +501,7 @@ class SeatAcquirer:
             return effect
         if effect is CommandEffect.DONE:
             if plan.kind is GrantKind.BOOKED:
-                attempt.booked_ids[request.feature] = id
+                attempt.booked_ids[original_request(request).feature] = id
             else:
                 attempt.claimed_ids.add(id)
             return True
@@ -496,7 +555,9 @@ class SeatAcquirer:
         plans = self.evaluator.plan_all(attempt)
         if isinstance(plans, tuple):
             return None if plans[1].opens else plans
-        if not all(_is_ready_to_grant(attempt, *each) for each in plans):
+        if not all(_is_ready_to_grant(attempt, plan) for _, plan in plans):
+            return None
+        if not all(map(attempt.has_seats_for, list_needed_seats(plans))):
             return None
         return [self._grant_one_feature(attempt, request, way) for request, way in plans]
 
@@ -533,7 +594,9 @@ class SeatAcquirer:
             return AcquiredCheckout(
                 request,
                 checkout,
-                GrantKind.BOOKED if request.feature in attempt.booked_ids else kind,
+                GrantKind.BOOKED
+                if original_request(request).feature in attempt.booked_ids
+                else kind,
             )
         if acquire_request.options.may_share:
             # Other clients may still hold tokens for a reacquired checkout.
@@ -542,15 +605,18 @@ class SeatAcquirer:
         return AcquiredCheckout(request, checkout, kind)
 
 
-def _select_requests_needing_seats(plans: GrantPlans) -> list[CheckoutRequest]:
-    """Return the requests that need unused seats, rather than reusing existing ones."""
-    return [request for request, way in plans if way.needs_seats]
+def _is_leveled(request: CheckoutRequest) -> bool:
+    return isinstance(request, PaidRequest) and request.product.is_leveled
 
 
-def _is_ready_to_grant(attempt: AcquireAttempt, request: CheckoutRequest, plan: GrantPlan) -> bool:
-    """Return whether seats are held for the request and it needs no further commit or RPC."""
+def _superseded(attempt: AcquireAttempt) -> DeniedRequest:
+    detail = "a retry of this request has taken its place"
+    return attempt.acquire_request.parts[0], Problem(409, DenialCode.SUPERSEDED, detail)
+
+
+def _is_ready_to_grant(attempt: AcquireAttempt, plan: GrantPlan) -> bool:
+    """Return whether a request needs no further commit or RPC."""
     needs_commit = plan.demand is not None or plan.kind is GrantKind.BOOKED
     needs_others = bool(plan.offers) and plan.kind is GrantKind.TRY_OFFERS
     needs_offer = bool(plan.share_group) and plan.share_group not in attempt.offered_groups
-    is_complete = not (needs_commit or needs_others or needs_offer)
-    return is_complete and (attempt.has_seats_for(request) or not plan.needs_seats)
+    return not (needs_commit or needs_others or needs_offer)

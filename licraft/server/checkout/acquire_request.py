@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.client_identity import ClientIdentity
@@ -27,6 +27,15 @@ its quota claim.
 """
 
 
+@dataclass(slots=True)
+class Race:
+    """Shared by the alternatives of one request that wait at once, of which only one may win."""
+
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    """Held while one of them commits, because they all have the same checkout ID."""
+    is_decided: bool = False
+
+
 @dataclass(frozen=True, slots=True)
 class AcquireRequest:
     """One client's request for seats of one or more features, granted all or nothing.
@@ -43,6 +52,11 @@ class AcquireRequest:
     options: AdmissionOptions = DEFAULT_OPTIONS
     term: CheckoutTerm | None = None
     """The time limit inherited from the checkout that this request replaces."""
+    race: Race | None = None
+    rank: int = 0
+    """Its position among the alternatives in the `race`."""
+    is_counted: bool = True
+    """Whether its wait is announced and its denial counted. That is so for one alternative only."""
 
     @property
     def is_failover(self) -> bool:
@@ -90,6 +104,8 @@ class AcquireAttempt:
         """Whether the state machine has rejected a quota claim for this request."""
         self.has_recalled_shares = False
         """Whether the request has already waited for a recall of shares."""
+        self.has_caught_up = False
+        """Whether the request has already waited for leveled checkouts on other servers."""
         self.is_final_check = False
         """Whether the request is about to be denied, and is only checking that the reason still
         applies.
@@ -139,11 +155,16 @@ class AcquireAttempt:
         same = self._incarnation == self._grants.incarnation
         return same and self._seats_set_aside.get(request.feature, 0) >= request.count
 
+    def hand_over_seats(self, request: CheckoutRequest) -> None:
+        """Leave it to the caller to use or release the seats that are held for `request`."""
+        if request.count:
+            self._seats_set_aside[request.feature] -= request.count
+
     def grant(
         self, request: CheckoutRequest, details: TokenDetails, waited_s: float
     ) -> LedgerCheckout:
         """Grant `request` the seats that `set_aside` has held for it."""
-        self._seats_set_aside[request.feature] -= request.count
+        self.hand_over_seats(request)
         queue, id, client = (
             self._grants.queue(request.feature),
             request.id or "",

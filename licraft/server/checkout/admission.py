@@ -7,6 +7,9 @@ returns.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 from msgspec import structs
 
 from licraft.core.allocation_table import FeatureSeats
@@ -28,9 +31,16 @@ from licraft.server.checkout.grant_plan import (
     GrantPlan,
 )
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.paid_request import (
+    PaidRequest,
+    product_name,
+    product_of,
+)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.pricing import Pricing
+from licraft.server.checkout.product_quotas import describe_price
 from licraft.server.checkout.quota_claimer import QuotaClaimer
-from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.responses import ResponseBuilder, explain_borrowing_limit
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import CodeSelector, filter_for_request
@@ -59,7 +69,9 @@ class AdmissionController:
         steps: JobStepManager,
         licenses: LicenseManager,
         codes: CodeSelector,
+        pricing: Pricing,
     ) -> None:
+        self.pricing = pricing
         self._licenses = licenses
         self.codes = codes
         self._replicated = replicated
@@ -87,10 +99,17 @@ class AdmissionController:
         already be committed for this request.
         """
         state, grants = self._replicated.state, self._grants
-        feature = request.feature
-        if request.booking and self._steps.has_booking(request.booking, feature):
-            return self._steps.admit(request, request.booking, client)
+        feature, product, asked = request.feature, "", request
+        if isinstance(request, PaidRequest):
+            product, asked = request.product.feature, request.asked
         seats = state.table.features.get(feature)
+        if seats is None and self.pricing.is_product(feature):
+            return self.pricing.explain_denial(request)
+        if product and not self._licenses.is_verified(product):
+            summary = "this server cannot verify its price code"
+            return build_feature_denial(403, DenialCode.NOT_LICENSED, product, summary)
+        if request.booking and self._steps.has_booking(request.booking, asked.feature):
+            return self._steps.admit(request, request.booking, client)
         if seats is None:
             return self._responses.unknown_feature_error(feature, state)
         denial = self._responses.check_license(seats, request.version)
@@ -100,22 +119,34 @@ class AdmissionController:
             return denial
         if id and (grants.ledger.get(id) is not None or grants.has_moved_away(id)):
             known = find_client_checkout(grants.ledger, id, client)
-            repeats = known is not None and is_same_request(known, feature, request.count, client)
+            repeats = known is not None and is_same_request(
+                known, asked.feature, asked.count, client
+            )
             return (
                 GrantPlan(GrantKind.ALREADY_GRANTED, known)
                 if repeats
                 else self._responses.duplicate_id_error()
             )
         if state.policy.number and not options.is_reacquiring:
-            denial = self._rules.check_access(feature, request.client, options.policy_time_s)
+            at_s = options.policy_time_s
+            denial = (
+                self._rules.check_product_access(feature, product, request.client, at_s)
+                if product
+                else self._rules.check_access(feature, request.client, at_s)
+            )
             if denial is not None:
                 return denial
         is_special = (
-            options.instead_of or options.code_filter or self._has_license_quota(request, seats)
+            options.instead_of
+            or options.code_filter
+            or self._has_license_quota(request, seats)
+            or (product and self._has_product_quota(request, seats))
         )
         if not is_special and self._modes.can_use_fast_path(feature):
             demand = (
-                self._rules.quota_demand(feature, request.client) if state.rights.policy else None
+                self._rules.quota_demand(feature, request.client, product)
+                if state.rights.policy
+                else None
             )
             if demand is None or (
                 claim_id and self._claimer.has_claim(claim_id, request.count, demand)
@@ -144,6 +175,63 @@ class AdmissionController:
             return self.codes.select_for_request(request).needs_claim
         return seats.feature in self._licenses.terms.different_options
 
+    def _has_product_quota(self, request: CheckoutRequest, seats: FeatureSeats) -> bool:
+        """Return whether a request for a product needs more than its units, or needs none."""
+        if not isinstance(request, PaidRequest):
+            return False
+        product = request.product
+        if product.is_leveled or not request.count or product.feature in seats.capped_products:
+            return True
+        has_policy = bool(self._replicated.state.rights.policy)
+        return (
+            has_policy and self._rules.product_demand(product.feature, request.client) is not None
+        )
+
+    def update_price(
+        self,
+        request: CheckoutRequest,
+        client: ClientIdentity,
+        options: AdmissionOptions,
+        earlier: Sequence[CheckoutRequest] = (),
+    ) -> CheckoutRequest | Problem:
+        """Return a request for the units that it needs now, or a denial if it has no price.
+
+        `earlier` lists the other parts of the same request, which are granted before it.
+        """
+        new = self.pricing.update(request, may_level=options.may_share)
+        if not isinstance(new, PaidRequest) or new.member is None:
+            return new
+        if self._claimer.has_joined(new):
+            return structs.replace(new, count=0)
+        members = [
+            each.member
+            for each in earlier
+            if isinstance(each, PaidRequest)
+            and each.member is not None
+            and each.member.group == new.member.group
+            and not self._claimer.has_joined(each)
+        ]
+        old = self._find_old_checkout(new, client, options)
+        return self.pricing.with_group_cost(new, old.id if old else "", members)
+
+    def _find_old_checkout(
+        self, request: CheckoutRequest, client: ClientIdentity, options: AdmissionOptions
+    ) -> LedgerCheckout | None:
+        """Return the checkout that a request replaces, or whose lingering seats it can reuse."""
+        if options.instead_of:
+            return self._find_replaceable_checkout(options.instead_of)
+        seats, product = (
+            self._replicated.state.table.features.get(request.feature),
+            product_of(request),
+        )
+        if seats is None or seats.excess_seats:
+            return None
+        count = 0 if product is not None and product.is_leveled else request.count
+        wanted = options.code_filter or filter_for_request(request)
+        return self._modes.lingering.find_lingering_checkout(
+            request.feature, count, client, wanted, product_name(request)
+        )
+
     def _build_grant_plan(
         self,
         request: CheckoutRequest,
@@ -156,25 +244,23 @@ class AdmissionController:
         feature, instead_of, shares = request.feature, options.instead_of, options.may_share
         is_plain = self._modes.can_use_fast_path(feature)
         share_group, wanted = "", options.code_filter or filter_for_request(request)
-        if not is_plain and shares:
+        product = product_of(request)
+        if not is_plain and shares and product is None:
             sharing = self._modes.sharing
             names = sharing.sharing_attributes(feature, request.client)
             share_group = sharing.sharing_group(feature, request.count, names)
             if (shared := sharing.find_joinable_checkout(share_group, names, wanted)) is not None:
                 return GrantPlan(GrantKind.SHARE, shared)
-        old = None
-        if instead_of:
-            old = self._find_replaceable_checkout(instead_of)
-        elif not seats.excess_seats:
-            old = self._modes.lingering.find_lingering_checkout(
-                feature, request.count, client, wanted
-            )
+        old = self._find_old_checkout(request, client, options)
         fits = old is not None and old.feature == feature and old.count >= request.count
-        takes = not fits or bool(seats.excess_seats)
+        if product is not None and product.is_leveled and request.count:
+            fits = False  # The units go to the pool, so they must be unused.
+        takes = (not fits or bool(seats.excess_seats)) and request.count > 0
         has_quota = (
             options.code_filter is not None
             or self._replicated.state.rights.policy
             or self._has_license_quota(request, seats)
+            or product is not None
         )
         demand = self._claimer.required_claim(request, wanted, claim_id) if has_quota else None
         may_linger = takes and shares and not (is_plain or instead_of or seats.excess_seats)
@@ -186,9 +272,11 @@ class AdmissionController:
             GrantKind.CLAIM_QUOTA
             if demand is not None
             else GrantKind.TAKE_UNUSED
-            if takes
+            if takes or not fits
             else GrantKind.REPLACE
         )
+        if does is GrantKind.TAKE_UNUSED and not takes:
+            old = None
         offers = tuple(offer for group in groups for offer in self._modes.offers.peer_offers(group))
         freed = 0 if demand is None else self._claimer.seats_freed_by(request, demand, old)
         return GrantPlan(does, old, demand, takes, groups, offers, share_group, freed)
@@ -199,11 +287,15 @@ class AdmissionController:
         Such seats "linger" so that the same user and machine can reuse them. Return "" if one of
         the client's quotas is already exceeded.
         """
-        group = self._modes.lingering.linger_group(request.feature, request.client)
+        group = self._modes.lingering.linger_group(
+            request.feature, request.client, product_of(request)
+        )
         if (
             group
             and demand
-            and self._claimer.predict_denial(structs.replace(request, count=0), demand)
+            and self._claimer.predict_denial(
+                structs.replace(request, count=0), replace(demand, product=None)
+            )
         ):
             return ""
         return group
@@ -236,7 +328,7 @@ class AdmissionController:
         time limit inherited from a checkout that this request replaces, and `claim_id` names the
         request's quota claim, if it has one.
         """
-        feature, wanted = request.feature, options.code_filter
+        feature, wanted, product = request.feature, options.code_filter, product_of(request)
         wants_proof = bool(request.nonce) if wanted is None else wanted.vendors is not None
         key, is_proved = "", False
         if (lost := options.lost) is not None:
@@ -251,10 +343,12 @@ class AdmissionController:
             is_proved = selection.provable is not None
         seats = self._replicated.state.table.features[feature]
         if not self._modes.can_use_fast_path(feature):
-            term = term or self._modes.time_limits.new_checkout_term(feature, request.client)
-        elif not key and len(seats.versions) < 2:
+            term = term or self._modes.time_limits.new_checkout_term(
+                feature, request.client, product
+            )
+        elif not key and len(seats.versions) < 2 and product is None:
             return ()
-        return build_details(request_details(request), term, key, is_proved)
+        return build_details(request_details(request), term, key, is_proved, product)
 
     def build_denial(self, code: DenialCode, request: CheckoutRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""
@@ -266,4 +360,25 @@ class AdmissionController:
             return self._responses.check_license(seats, None) or Problem(409, code, "")
         used = sum(self._grants.in_use(name).get(feature, 0) for name in state.servers)
         waiting = len(self._grants.queue(feature).waiters)
-        return self._responses.build_denial(code, seats, request.count, used, waiting)
+        denial = self._responses.build_denial(
+            code, seats, request.count, used + seats.leveled, waiting
+        )
+        if code is DenialCode.NO_SEATS and isinstance(request, PaidRequest):
+            self._describe_missing_units(denial, request, seats)
+        return denial
+
+    def _describe_missing_units(
+        self, denial: Problem, request: PaidRequest, seats: FeatureSeats
+    ) -> None:
+        """Make a denial say what a product costs, and how many units are free."""
+        # The search for units has brought all that are unused to this server.
+        free = seats.free + self._grants.grantable_seats(self._grants.queue(seats.feature))
+        if request.count > seats.deployed:
+            rest = f"the pool has only {seats.deployed}"
+        elif free >= request.count:
+            rest = "the free ones go to requests that are ahead in the queue"
+        else:
+            rest = f"{free} {'is' if free == 1 else 'are'} free"
+            rest += explain_borrowing_limit(seats, self._grants.server, request.count)
+            denial.in_use = seats.deployed - free
+        denial.detail = denial.summary = f"{describe_price(request)} and {rest}"

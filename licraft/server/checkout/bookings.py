@@ -18,7 +18,14 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.commands import ChangeBooking, Command, EndBooking, KeepBooking, PlanBooking
 from licraft.core.ledger import LedgerCheckout
-from licraft.core.pool_held_seats import Booking, CheckoutsToBook, HoldEndReason, booked_seats_id
+from licraft.core.pool_held_seats import (
+    Booking,
+    CheckoutsToBook,
+    HoldEndReason,
+    PoolHeldSeats,
+    booked_seats_id,
+)
+from licraft.core.prices import Product
 from licraft.core.state import PoolState
 from licraft.schema.bookings import (
     MAX_TIME_S,
@@ -29,11 +36,12 @@ from licraft.schema.bookings import (
     BookingRequest,
     BookingView,
 )
-from licraft.schema.checkouts import CheckoutsRequest, ClientInfo
+from licraft.schema.checkouts import CheckoutsRequest, ClientInfo, FeatureCount
 from licraft.schema.events import EventKind
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
+from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.admin_identity import wrap_with_requester
 from licraft.server.context import ServerContext
@@ -68,7 +76,9 @@ class BookingManager:
         responses: ResponseBuilder,
         multi_feature: MultiFeatureHandler,
         events: EventStream,
+        pricing: Pricing,
     ) -> None:
+        self._pricing = pricing
         self._context = context
         self._grants = grants
         self._responses = responses
@@ -163,29 +173,37 @@ class BookingManager:
         """Check out the seats of all features and commit them to the job's booking."""
         planned = planned_index > 0
 
-        def command(checkouts: CheckoutsToBook) -> Command:
-            return KeepBooking(self._context.name, job, checkouts, client, lasts_s, planned)
+        def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> Command:
+            return KeepBooking(
+                self._context.name, job, checkouts, client, lasts_s, planned, products
+            )
 
-        return await self._check_out_and_transfer_to_pool(checkout_request, command, planned_index)
+        return await self._check_out_and_transfer_to_pool(
+            checkout_request, command, {}, planned_index
+        )
 
     async def _check_out_and_transfer_to_pool(
         self,
         checkout_request: CheckoutsRequest,
-        command: Callable[[CheckoutsToBook], Command],
+        command: Callable[[CheckoutsToBook, dict[str, Product]], Command],
+        booked: dict[str, PoolHeldSeats],
         since: int = 0,
     ) -> CommandOutcome | Problem:
         """Check out a booking's seats, then commit `command` to transfer them to the pool.
 
         Seats that the pool holds belong to no single server.
         """
-        _, response = await self._multi_feature.checkout_for_booking(checkout_request, since)
+        _, response = await self._multi_feature.checkout_for_booking(
+            checkout_request, since, booked
+        )
         if isinstance(response, Problem):
             return response
-        checkouts = tuple((a.id, a.feature, a.count) for a in response.authorizations)
-        held = [known for id, _, _ in checkouts if (known := self._grants.ledger.get(id))]
-        ids = [id for id, _, _ in checkouts]
+        ids = [each.id for each in response.authorizations]
+        held = [known for id in ids if (known := self._grants.ledger.get(id))]
+        checkouts = tuple((each.id, each.feature, each.count) for each in held)
+        products = {each.id: each.product for each in held if each.product is not None}
         future = transfer_checkouts(
-            self._grants, self._context.proposer, ids, command(checkouts), ends=True
+            self._grants, self._context.proposer, ids, command(checkouts, products), ends=True
         )
         if future is None:
             detail = "the seats were lost before they could be booked: try again"
@@ -291,9 +309,23 @@ class BookingManager:
     ) -> Problem | None:
         """Commit a booking change, first checking out any extra seats as the booking's user."""
         index, changed = booking.index, tuple(sorted(seats.items()))
+        booked = {
+            name: kept
+            for name in seats
+            if (kept := self._state.kept.get(booked_seats_id(job, name)))
+        }
+        reduced = {
+            name: units
+            for name, kept in booked.items()
+            if kept.product is not None
+            and 0 < seats[name] < kept.product.seats
+            and (units := self._pricing.price_booking(kept, seats[name])) is not None
+        }
 
-        def command(checkouts: CheckoutsToBook) -> Command:
-            return ChangeBooking(self._context.name, job, index, changed, until_s, checkouts)
+        def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> Command:
+            return ChangeBooking(
+                self._context.name, job, index, changed, until_s, checkouts, products, reduced
+            )
 
         more = {name: count - booking.features.get(name, 0) for name, count in changed}
         lacking = {name: count for name, count in more.items() if count > 0}
@@ -302,9 +334,9 @@ class BookingManager:
             checkout_request = CheckoutsRequest(
                 lacking, request.wait, client=client, waited=request.waited
             )
-            done = await self._check_out_and_transfer_to_pool(checkout_request, command)
+            done = await self._check_out_and_transfer_to_pool(checkout_request, command, booked)
         else:
-            done = await self._await_commit(self._context.proposer.submit(command(())))
+            done = await self._await_commit(self._context.proposer.submit(command((), {})))
         if isinstance(done, Problem):
             return done
         return None if done.effect is CommandEffect.DONE else self._commit_failed_error()
@@ -395,19 +427,23 @@ class BookingManager:
         return BookingView(
             job,
             "booked" if booking.is_held else "waiting" if due else "planned",
-            [
-                BookedFeature(name, n, self._seats_in_use(job, name))
-                for name, n in booking.features.items()
-            ],
+            [self._describe_feature(job, name, n) for name, n in booking.features.items()],
             public_client_info(booking.client),
             format_timestamp(booking.until_s),
             format_timestamp(booking.from_s) if booking.from_s else None,
         )
 
+    def _describe_feature(self, job: str, name: str, count: int) -> BookedFeature:
+        view = BookedFeature(name, count, self._seats_in_use(job, name))
+        kept = self._state.kept.get(booked_seats_id(job, name))
+        if kept is not None and kept.product is not None:
+            view.paid = FeatureCount(kept.feature, kept.count)
+        return view
+
     def _seats_in_use(self, job: str, feature: str) -> int:
         """Return how many of the job's booked seats of `feature` its steps currently hold."""
         part = self._state.kept.get(booked_seats_id(job, feature))
-        return part.count - part.idle_count if part else 0
+        return part.used_by_steps if part else 0
 
 
 def _booking_user(booking: Booking) -> str:

@@ -132,7 +132,7 @@ class CheckinProcessor:
         exiting.
         """
         for fields in away.values():
-            if not self._modes.sharing.is_shareable(fields.feature):
+            if fields.product is not None or not self._modes.sharing.is_shareable(fields.feature):
                 self._grants.tombstones.mark_permanently_ended(
                     fields.id, fields.client
                 )  # Even if its server is down.

@@ -12,13 +12,15 @@ from collections.abc import Awaitable, Callable
 import msgspec
 from msgspec import UNSET
 
+from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequest
-from licraft.schema.problems import TIME_LIMIT, Problem
+from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequest, FeatureCount
+from licraft.schema.problems import PRODUCT_CAP, TIME_LIMIT, Problem
 from licraft.schema.public_client_ids import with_public_id
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import AcquiredCheckout, AcquireRequest
 from licraft.server.checkout.admission import AdmissionController
+from licraft.server.checkout.alternatives import AlternativeAcquirer, Choices
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.direct_claims import DirectClaims
 from licraft.server.checkout.grant_plan import (
@@ -36,6 +38,11 @@ from licraft.server.checkout.id_generator import (
     strip_generated_id,
 )
 from licraft.server.checkout.license_proofs import ProofIssuer
+from licraft.server.checkout.paid_request import (
+    PaidRequest,
+    original_request,
+)
+from licraft.server.checkout.product_quotas import restate_for_product
 from licraft.server.checkout.quota_shares import QuotaShares
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.retries import RetryResolver
@@ -44,6 +51,7 @@ from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.table_publisher import is_publishing_enabled
 from licraft.server.events.denials import DenialTracker
 from licraft.server.license.code_selection import CodeFilter
+from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.borrower import Borrower
 from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
@@ -71,7 +79,12 @@ class CheckoutHandler:
         retries: RetryResolver,
         shares: QuotaShares,
         direct_claims: DirectClaims,
+        licenses: LicenseManager,
     ) -> None:
+        self._licenses = licenses
+        self._alternatives = AlternativeAcquirer(grants, admission, acquirer)
+        self.describe_holders: Callable[[PaidRequest], Awaitable[str]] | None = None
+        """A hook that says who holds the units that a request was denied, or returns ""."""
         self._replicated = replicated
         self._admission = admission
         self._grants = grants
@@ -123,7 +136,8 @@ class CheckoutHandler:
             id = sent = public_checkout_id(id, client.id)
         else:
             client = self._ids.ensure_client_id(client, instead_of)
-            id = sent = grants.choose_checkout_id(id, request.feature, request.count, client)
+            asked = original_request(request)
+            id = sent = grants.choose_checkout_id(id, asked.feature, asked.count, client)
         options = (
             DEFAULT_OPTIONS
             if shares and not instead_of
@@ -132,34 +146,56 @@ class CheckoutHandler:
         term = self._inherit_time_limit(request, instead_of) if instead_of else None
         if isinstance(term, Problem):
             return self._deny(request, term)
+        if shares and (request.feature in self._licenses.terms.prices or request.alternatives):
+            ways = self._admission.pricing.list_alternatives(request)
+            if len(ways) > 1:
+                ways = [msgspec.structs.replace(way, id=id) for way in ways]
+                first = AcquireRequest(ways[:1], client, request.wait, options=options, term=term)
+                return self._acquire_single_feature(first, [ways])
+            request = ways[0]
         plan = self._admission.admit(request, client, sent, options)
-        is_fast_path = plan is FAST_PATH_PLAN
-        if is_fast_path or (
-            isinstance(plan, GrantPlan)
-            and self._prepare_immediate_grant(id, request, plan, options)
-        ):
-            queue = grants.queue(request.feature)
-            details = (
-                ()
-                if is_fast_path and not request.nonce
-                else self._admission.build_token_details(request, term, options)
-            )
-            granted = grants.try_grant(queue, id, request.count, client, details)
-            if granted is not None:
-                self._borrower.borrow_if_needed(queue)
-                if is_fast_path or (not term and self._modes.can_use_fast_path(request.feature)):
-                    return 201, self._responses.build_grant(granted, self._replicated.state.ttl_s)
-                if shares:
-                    self._modes.sharing.start_sharing(granted, request.client)
-                return 201, self._acquirer.build_response(
-                    AcquiredCheckout(request, granted, GrantKind.TAKE_UNUSED)
-                )
-            self._quota_shares.end_use(id)
-        elif isinstance(plan, Problem) and not (plan.opens and request.wait):
+        if isinstance(plan, GrantPlan):
+            if (
+                response := self._grant_at_once(id, request, client, plan, options, term)
+            ) is not None:
+                return 201, response
+        elif not (plan.opens and request.wait):
             return self._deny(request, plan)
         request = msgspec.structs.replace(request, id=id)
         return self._acquire_single_feature(
             AcquireRequest([request], client, request.wait, options=options, term=term)
+        )
+
+    def _grant_at_once(
+        self,
+        id: str,
+        request: CheckoutRequest,
+        client: ClientIdentity,
+        plan: GrantPlan,
+        options: AdmissionOptions,
+        term: CheckoutTerm | None,
+    ) -> Authorization | None:
+        """Grant an admitted request from memory, or return None if it has to wait or commit."""
+        is_fast_path = plan is FAST_PATH_PLAN
+        if not (is_fast_path or self._prepare_immediate_grant(id, request, plan, options)):
+            return None
+        queue = self._grants.queue(request.feature)
+        details = (
+            ()
+            if is_fast_path and not request.nonce and type(request) is not PaidRequest
+            else self._admission.build_token_details(request, term, options)
+        )
+        granted = self._grants.try_grant(queue, id, request.count, client, details)
+        if granted is None:
+            self._quota_shares.end_use(id)
+            return None
+        self._borrower.borrow_if_needed(queue)
+        if is_fast_path or (not term and self._modes.can_use_fast_path(request.feature)):
+            return self._responses.build_grant(granted, self._replicated.state.ttl_s)
+        if options.may_share:
+            self._modes.sharing.start_sharing(granted, request.client)
+        return self._acquirer.build_response(
+            AcquiredCheckout(request, granted, GrantKind.TAKE_UNUSED)
         )
 
     async def _retry_checkout(self, request: CheckoutRequest) -> CheckoutResult:
@@ -199,20 +235,23 @@ class CheckoutHandler:
         reached.
         """
         fields = self._grants.token_issuer.verify(token)
-        if fields is None or fields.feature != request.feature:
+        if fields is None or fields.requested[0] != request.feature:
             return None
         left_s = self._modes.time_limits.seconds_left(fields)
         if left_s is None or left_s > 0:
             return fields.term
         summary = "the checkout has reached its time limit: check out again"
         return build_feature_denial(
-            403, DenialCode.LIMIT_REACHED, fields.feature, summary, cause=TIME_LIMIT
+            403, DenialCode.LIMIT_REACHED, request.feature, summary, cause=TIME_LIMIT
         )
 
     def _token_covers_request(self, request: CheckoutRequest, token: str) -> bool:
         """Return whether `token` is for a live or lost checkout that covers the requested seats."""
         fields = self._grants.token_issuer.verify(token)
-        if fields is None or fields.feature != request.feature or fields.count < request.count:
+        if fields is None or request.alternatives:
+            return False
+        feature, count = fields.requested
+        if feature != request.feature or count < request.count:
             return False
         known = find_client_checkout(self._grants.ledger, fields.id, fields.client)
         return (
@@ -252,9 +291,15 @@ class CheckoutHandler:
                 tombstones.mark_permanently_ended(fields.id, fields.client)
         return status, response
 
-    async def _acquire_single_feature(self, acquire_request: AcquireRequest) -> CheckoutResult:
+    async def _acquire_single_feature(
+        self, acquire_request: AcquireRequest, choices: Choices = ()
+    ) -> CheckoutResult:
         """Acquire seats for a single-feature request that could not be granted immediately."""
-        if acquire_request.options is DEFAULT_OPTIONS and self._quota_shares.is_busy():
+        if (
+            not choices
+            and acquire_request.options is DEFAULT_OPTIONS
+            and self._quota_shares.is_busy()
+        ):
             request = acquire_request.parts[0]
             direct = await self._direct_claims.try_grant(request, acquire_request.client)
             if isinstance(direct, Problem):
@@ -262,22 +307,37 @@ class CheckoutHandler:
             if direct is not None:
                 self._borrower.borrow_if_needed(self._grants.queue(request.feature))
                 return 201, self._acquirer.build_response(direct)
-        status, response = await self.acquire(acquire_request)
+        status, response = await self.acquire(acquire_request, choices)
         return status, response if isinstance(response, Problem) else response[0]
 
     async def acquire(
-        self, acquire_request: AcquireRequest
+        self, acquire_request: AcquireRequest, choices: Choices = ()
     ) -> tuple[int, list[Authorization] | Problem]:
         """Grant every feature of the request, and return the HTTP status and result.
 
         The status is 201, or 200 if all features had already been granted. Any other status is a
-        denial.
+        denial. `choices` lists the alternatives for each part, if any part has several.
         """
-        acquired = await self._acquirer.acquire_all(acquire_request)
+        if choices:
+            acquired = await self._alternatives.acquire(acquire_request, choices)
+        else:
+            acquired = await self._acquirer.acquire_all(acquire_request)
         if isinstance(acquired, tuple):
-            return self._deny(*acquired)
+            return self._deny(acquired[0], await self._add_holders(*acquired))
         status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in acquired) else 201
         return status, [self._acquirer.build_response(each) for each in acquired]
+
+    async def _add_holders(self, request: CheckoutRequest, problem: Problem) -> Problem:
+        """Extend the denial of a product with who holds the units that it was short of."""
+        is_short = problem.code == DenialCode.NO_SEATS and problem.cause is None
+        if not (is_short and isinstance(request, PaidRequest)) or self.describe_holders is None:
+            return problem
+        holders = await self.describe_holders(request)
+        return (
+            msgspec.structs.replace(problem, detail=f"{problem.detail}; {holders}")
+            if holders
+            else problem
+        )
 
     def _deny(self, request: CheckoutRequest, problem: Problem) -> tuple[int, Problem]:
         """Record a denial, and return its HTTP status and body.
@@ -286,14 +346,23 @@ class CheckoutHandler:
         """
         if problem.code == DenialCode.SUPERSEDED:  # The client is still waiting elsewhere.
             return problem.status, problem
-        missing = self._modes.sharing.missing_attributes(request.feature, request.client)
+        paid = None
+        if isinstance(request, PaidRequest):
+            problem = restate_for_product(request, problem)
+            paid = FeatureCount(
+                request.feature, 0 if problem.cause == PRODUCT_CAP else request.count
+            )
+            request = request.asked
+        missing = (
+            [] if paid else self._modes.sharing.missing_attributes(request.feature, request.client)
+        )
         if missing and problem.code == DenialCode.NO_SEATS:
             hint = f"; this client cannot share a seat, because it sends no {' or '.join(missing)}"
             summary = problem.summary and problem.summary + hint
             problem = msgspec.structs.replace(
                 problem, detail=problem.detail + hint, summary=summary
             )
-        self._denials.record_refusal(strip_generated_id(request), problem)
+        self._denials.record_refusal(strip_generated_id(request), problem, paid)
         contact = self._replicated.state.contact_for(request.feature)
         if contact and problem.status in (403, 404, 409):
             problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; ask: {contact}")

@@ -6,7 +6,7 @@ from typing import Any
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import CheckoutRequest
-from licraft.schema.problems import Problem
+from licraft.schema.problems import PRODUCT_CAP, Problem
 
 
 def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
@@ -15,6 +15,8 @@ def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
     Return "" if nothing is known.
     """
     match problem.code:
+        case DenialCode.NO_SEATS if problem.cause == PRODUCT_CAP:
+            return "a price code that allows more seats of the product, or waiting for one"
         case DenialCode.NO_SEATS:
             unused = max(0, (problem.deployed or 0) - (problem.in_use or 0))
             if request.count > (problem.deployed or 0):

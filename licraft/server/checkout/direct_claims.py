@@ -17,6 +17,9 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire_request import AcquiredCheckout
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.grant_plan import DEFAULT_OPTIONS, GrantKind, GrantPlan
+from licraft.server.checkout.paid_request import (
+    PaidRequest,
+)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
@@ -93,6 +96,10 @@ class DirectClaims:
         self, request: CheckoutRequest, client: ClientIdentity
     ) -> AcquiredCheckout | None:
         id = request.id or ""
+        if isinstance(request, PaidRequest) and request != self._admission.update_price(
+            request, client, DEFAULT_OPTIONS
+        ):
+            return None
         plan = self._admit(request, client, id)
         if plan is None or plan.kind is not GrantKind.TAKE_UNUSED or plan.groups:
             return None

@@ -143,16 +143,21 @@ class FailoverHandler:
         if self._find_how_checkout_ended(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if not self._locate_checkout(fields):
-            if self._steps.may_reacquire(fields.id, fields.feature):
+            if self._steps.may_reacquire(fields.id, fields.requested[0]):
                 return self._reacquire_job_step_seats(fields)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if recovers:
             return self._restore_from_token(fields, token, confirm)
-        if owner is not None and _can_adopt_from(owner):
+        if owner is not None and _can_adopt_from(owner) and self._is_paid_for(fields, owner.name):
             if confirm.get(fields.id) != owner.down_index:
                 return HeartbeatResult(fields.id, "confirm", down_index=owner.down_index)
             return self._adopt_checkout(fields, owner.name, owner.down_index)
         return self._convert_to_new_request(fields)
+
+    def _is_paid_for(self, fields: TokenFields, server: str) -> bool:
+        """Return False for a leveled checkout whose group on `server` no longer includes it."""
+        is_leveled = fields.product is not None and fields.product.is_leveled
+        return not is_leveled or self._grants.state.rights.is_member_at(fields.id, server)
 
     def _find_local_checkout(self, fields: TokenFields) -> LedgerCheckout | None:
         """Find a checkout on this server by its token, even if that token is outdated."""
@@ -226,7 +231,7 @@ class FailoverHandler:
             return HeartbeatResult(fields.id, "confirm", down_index=owner.down_index)
         if not done or handover.cancelled():
             return self._build_pending_result(fields)
-        if handover.result().count:
+        if handover.result().has_moved:
             return self._build_adopted_result(fields)
         known = self._find_local_checkout(fields)
         if known is not None:  # A duplicate of this heartbeat got new seats meanwhile.
@@ -282,7 +287,8 @@ class FailoverHandler:
         """
         queue = self._grants.queue(fields.feature)
         here = self._locate_checkout(fields) == self._server
-        if not here or fields.count > self._grants.unused_seats(queue):
+        has_seats = fields.count <= self._grants.unused_seats(queue)
+        if not (here and has_seats and self._is_paid_for(fields, self._server)):
             return self._build_pending_result(fields)
         # Identifies this incarnation's recovery in `confirm`. It is negative so that it cannot be
         # mistaken for a log index.
@@ -297,7 +303,7 @@ class FailoverHandler:
                 )
             )
         known = self._grants.add_to_ledger(
-            fields.feature, fields.id, fields.count, fields.client, token
+            fields.feature, fields.id, fields.count, fields.client, token, product=fields.product
         )
         self._grants.tombstones.mark_reacquired(known.id, known.client)
         return HeartbeatResult(known.id, "renewed", self._grants.state.ttl_s)
@@ -308,7 +314,7 @@ class FailoverHandler:
         """Convert a heartbeat for a lost checkout into a request for new seats."""
         if self._grants.has_moved_away(fields.id) or self._lease.recovery_remaining_s():
             return self._build_pending_result(fields)
-        if self._steps.may_reacquire(fields.id, fields.feature):
+        if self._steps.may_reacquire(fields.id, fields.requested[0]):
             return self._reacquire_job_step_seats(fields)
         seats = self._grants.state.table.features.get(fields.feature)
         ledger, id = self._grants.ledger, fields.id
@@ -323,6 +329,16 @@ class FailoverHandler:
             id=id,
             client=self._sharing.original_client_info(fields),
         )
+        if (product := fields.product) is not None:
+            asked = structs.replace(
+                request, feature=product.feature, count=product.seats, version=product.version
+            )
+            paid = self._admission.pricing.find_request(
+                asked, fields.feature, product.terms, may_level=True
+            )
+            if paid is None:
+                return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
+            request = paid
         # If the old checkout may have been checked in, apply the policy as for a new request.
         is_reacquiring = self._find_how_checkout_ended(fields) is not EndState.UNKNOWN
         options = AdmissionOptions(is_reacquiring=is_reacquiring, lost=fields)
@@ -339,7 +355,7 @@ class FailoverHandler:
     async def _reacquire_job_step_seats(self, fields: TokenFields) -> HeartbeatResult:
         """Take seats from the booking again for a job step whose checkout has expired."""
         taken = await self._steps.reacquire_booked_seats(
-            fields.id, fields.feature, fields.count, fields.client
+            fields.id, fields.feature, fields.count, fields.client, fields.product
         )
         if taken is None:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NO_SEATS)
@@ -357,7 +373,11 @@ class FailoverHandler:
             shared, server = acquired[0].checkout, acquired[0].server or self._server
             ttl_s = self._grants.state.ttl_s
             return HeartbeatResult(shared.id, "converted", ttl_s, shared.token, server)
-        known = self._find_local_checkout(fields)
+        known = (
+            acquired[0].checkout
+            if isinstance(acquired, list) and fields.product
+            else self._find_local_checkout(fields)
+        )
         if known is not None:  # A duplicate of this heartbeat may have got new seats meanwhile.
             return self._renew_with_current_token(fields, known)
         return self._build_denied_result(

@@ -80,7 +80,10 @@ class GrantPlan:
     offers: tuple[SeatOffer, ...] = ()
     share_group: str = ""
     freed: int = 0
-    """The seats that the replaced checkout frees in the quotas of `demand`."""
+    """The seats that the replaced checkout frees in the quotas of `demand`.
+
+    It is reduced by the seats that earlier parts of the same request are about to claim.
+    """
 
     def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
         """Return `demand` if it is all that sets the request apart from a plain one.

@@ -168,7 +168,14 @@ class HeartbeatCheckinHandler:
             self._claimer.release_stale_claims(released)
         if elsewhere:
             return self._forward_checkins(elsewhere, released, unknown)
+        if self.state.rights.products and self._claimer.is_releasing_product(released):
+            return self._answer_when_released(CheckinAnswer(released, unknown))
         return 200, CheckinAnswer(released, unknown)
+
+    async def _answer_when_released(self, answer: CheckinAnswer) -> CheckinResult:
+        """Respond once the pool knows of a checkin, so that the next request can get its seats."""
+        await self._claimer.wait_for_releases(_FORWARD_TIMEOUT_S)
+        return 200, answer
 
     async def _gather_heartbeat_results(
         self,

@@ -35,11 +35,14 @@ class IdleTimeoutEnforcer:
 
     def timeout_s(self, checkout: LedgerCheckout, client: ClientInfo | None) -> float | None:
         """Return the idle seconds after which the client loses its seats, or None if never."""
-        rule = self._rules.find_rule("idle", checkout.feature, client)
+        product = checkout.product
+        rule = self._rules.find_rule(
+            "idle", checkout.feature, client, product=product.feature if product else ""
+        )
         if rule is None or not rule.time_s:
             return None
         terms = decode_trusted_token(checkout.token).license_terms
-        options = self._licenses.terms.options_under(checkout.feature, terms)
+        options = self._licenses.terms.options_of(checkout.feature, terms, product)
         return max(rule.time_s, parse_duration_option(options, MIN_IDLE))
 
     def end_idle_checkouts(self, request: HeartbeatRequest) -> dict[str, HeartbeatResult]:

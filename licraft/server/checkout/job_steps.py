@@ -16,11 +16,16 @@ from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.commands import LendBooked, ReturnBooked
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout, job_step_checkout_id
+from licraft.core.prices import Product, requested_feature
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
+from licraft.server.checkout.paid_request import (
+    original_request,
+    product_of,
+)
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_ownership import is_same_request
@@ -71,8 +76,8 @@ class JobStepManager:
         Return a grant plan, which may require the step to wait for the seats, or a denial.
         """
         feature, id, state = request.feature, request.id or "", self._state
-        known = self._grants.ledger.get(id)
-        if known is not None and is_same_request(known, feature, request.count, client):
+        known, asked = self._grants.ledger.get(id), original_request(request)
+        if known is not None and is_same_request(known, asked.feature, asked.count, client):
             return GrantPlan(GrantKind.ALREADY_GRANTED, known)
         if known is not None:
             return self._responses.duplicate_id_error()
@@ -87,20 +92,27 @@ class JobStepManager:
             return build_feature_denial(
                 403, DenialCode.NOT_AUTHORIZED, feature, detail, field="booking"
             )
-        kept = state.kept.get(booked_seats_id(job, feature))
+        kept = state.kept.get(booked_seats_id(job, asked.feature))
+        if kept is not None and kept.feature != feature:
+            summary = "no price code covers the seats that were booked"
+            return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
         lent = kept.lent.get(id) if kept is not None else None
         if lent is not None and lent.server != self._context.name:
             return self._responses.failover_error(
                 DenialCode.NO_QUORUM, f"{id} is checked out on {lent.server}: try that server"
             )
         unlicensed = kept and self._responses.check_license(
-            seats, request.version, booked_seats_id(job, feature), tuple(request.options or ())
+            seats,
+            request.version,
+            booked_seats_id(job, asked.feature),
+            tuple(request.options or ()),
         )
         return unlicensed or _BOOKED_PLAN
 
     def check_availability(self, request: CheckoutRequest, job: str) -> Problem | None:
         """Return a denial if the job's booking cannot supply the step's seats now, else None."""
-        feature, state = request.feature, self._state
+        asked, state = original_request(request), self._state
+        feature = asked.feature
         kept = state.kept.get(booked_seats_id(job, feature))
         if kept is None:
             detail = f"the booking of job {job} begins at"
@@ -109,28 +121,32 @@ class JobStepManager:
                 "its seats are free"
             )
             return build_feature_denial(409, DenialCode.NO_SEATS, feature, detail)
-        if state.table.features[feature].excess_seats:
+        if state.table.features[kept.feature].excess_seats:
             detail = "more seats are in use than are licensed"
             detail += ": none are granted until the excess is checked in"
             return build_feature_denial(409, DenialCode.NO_SEATS, feature, detail)
-        if request.count <= kept.idle_count and request.id not in kept.lent:
+        if kept.can_lend(request.count, product_of(request)) and request.id not in kept.lent:
             return None
-        used = kept.count - kept.idle_count
-        asked = f"{request.count} requested, " if request.count > 1 else ""
-        detail = f"{asked}{used} of the {kept.count} seats of job {job} are in use"
+        used, booked = kept.used_by_steps, kept.requested_count
+        detail = f"{asked.count} requested, " if asked.count > 1 else ""
+        detail += f"{used} of the {booked} seats of job {job} are in use"
+        if used + asked.count <= booked and kept.product is not None:
+            detail += (
+                f", and leave {kept.idle_count} of the {request.count} {kept.feature} it needs"
+            )
         return build_feature_denial(
-            409, DenialCode.NO_SEATS, feature, detail, in_use=used, deployed=kept.count
+            409, DenialCode.NO_SEATS, feature, detail, in_use=used, deployed=booked
         )
 
     async def take_booked_seats(
-        self, id: str, feature: str, count: int, client: ClientIdentity
+        self, id: str, feature: str, count: int, client: ClientIdentity, product: Product | None
     ) -> CommandEffect | Problem:
         """Commit the move of seats from a job's booking to one of its steps on this server.
 
         Return REFUSED if the booking cannot supply the seats.
         """
         lending = self._context.proposer.submit(
-            LendBooked(self._context.name, id, feature, count, client)
+            LendBooked(self._context.name, id, feature, count, client, product)
         )
         await asyncio.wait([lending], timeout=_COMMIT_TIMEOUT_S)
         if not lending.done() or lending.exception() is not None:
@@ -147,15 +163,16 @@ class JobStepManager:
     # -- resuming a step ----------------------------------------------------------------------
 
     async def reacquire_booked_seats(
-        self, id: str, feature: str, count: int, client: ClientIdentity
+        self, id: str, feature: str, count: int, client: ClientIdentity, product: Product | None
     ) -> LedgerCheckout | None:
         """Take booked seats again for a step whose checkout has expired.
 
         Return None if none are available.
         """
-        await self.take_booked_seats(id, feature, count, client)
+        await self.take_booked_seats(id, feature, count, client, product)
         known = self._grants.ledger.get(id)
-        is_own = known is not None and is_same_request(known, feature, count, client)
+        asked = (feature, count) if product is None else product[:2]
+        is_own = known is not None and is_same_request(known, *asked, client)
         return known if is_own else None
 
     def may_reacquire(self, id: str, feature: str) -> bool:
@@ -170,7 +187,9 @@ class JobStepManager:
 
     def return_to_booking(self, checkout: LedgerCheckout) -> None:
         """Propose returning the seats of an ended step to its job's booking."""
-        command = ReturnBooked(self._context.name, checkout.id, checkout.feature)
+        command = ReturnBooked(
+            self._context.name, checkout.id, requested_feature(checkout.feature, checkout.product)
+        )
         propose_seat_transfer(
             self._context.proposer, command, partial(self._on_return_to_booking_done, checkout)
         )

@@ -25,6 +25,7 @@ from licraft.core.commands import TakeRight
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license_terms import choose_terms, parse_terms
 from licraft.core.pool_held_seats import is_step_checkout
+from licraft.core.product_version import covers_version
 from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import (
@@ -39,8 +40,10 @@ from licraft.schema.checkouts import (
 from licraft.schema.license_proofs import ProvedSeats, parse_vendor_fingerprints, proof_version
 from licraft.schema.problems import Problem
 from licraft.server.checkout.checkin import CheckinProcessor
+from licraft.server.checkout.pricing import Pricing
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector, filter_for_request
+from licraft.server.license.prices import LicensedPrice
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE, CodeGroup
 from licraft.server.seats.grants import GrantManager
@@ -73,7 +76,9 @@ class ProofIssuer:
         checkins: CheckinProcessor,
         signer: ProofSigner,
         codes: CodeSelector,
+        pricing: Pricing,
     ) -> None:
+        self._pricing = pricing
         self._context = context
         self._server = context.name
         self._grants = grants
@@ -97,7 +102,9 @@ class ProofIssuer:
         if not isinstance(result, tuple):
             return self.await_checkouts_and_add_proofs(request, result)
         granted = result[1]
-        if isinstance(granted, Authorization):
+        if isinstance(granted, Authorization) and (granted.paid or request.alternatives):
+            self._add_proofs_to_checkouts(request, granted)
+        elif isinstance(granted, Authorization):
             selection = self._codes.select_for_request(request)
             if selection.needs_claim:
                 self._add_proofs_to_checkouts(request, granted)
@@ -121,8 +128,9 @@ class ProofIssuer:
         for each in _grants_in_response(response):
             # A job step has the seats of its booking, which was granted without a proof.
             if is_step_checkout(each.id):
-                wanted = filter_for_request(request)
-                await self.commit_claim(each.id, each.feature, each.count, wanted)
+                wanted, seats = filter_for_request(request), each.paid or each
+                wanted = CodeFilter(vendors=wanted.vendors) if each.paid else wanted
+                await self.commit_claim(each.id, seats.feature, seats.count, wanted)
         self._add_proofs_to_checkouts(request, response)
 
     def _add_proofs_to_checkouts(
@@ -132,12 +140,45 @@ class ProofIssuer:
         wanted = filter_for_request(request)
         for each in _grants_in_response(response):
             fields = decode_trusted_token(each.token)
-            group = self._codes.find_proving_group(each.id, each.feature, wanted, fields)
+            group = self._find_proving_code(
+                each.id, wanted, fields, may_succeed=is_step_checkout(each.id)
+            )
             if group is not None:
                 self._add_proof(request, each, group)
 
+    def _find_proving_code(
+        self, id: str, wanted: CodeFilter, fields: TokenFields, *, may_succeed: bool
+    ) -> CodeGroup | LicensedPrice | None:
+        """Return the license code that a checkout's proof shows: for a product, its price code.
+
+        The vendor must have licensed the price that was paid, and the units too. With
+        `may_succeed`, a renewal at another price will do, because a holder keeps its price.
+        """
+        product, vendors = fields.product, wanted.vendors or ()
+        if product is None:
+            return self._codes.find_proving_group(id, fields.feature, wanted, fields)
+        # The units of a leveled checkout were counted when its group got them.
+        if fields.count and not self._codes.find_proving_group(
+            id, fields.feature, CodeFilter(vendors=vendors), fields
+        ):
+            return None
+        prices = self._pricing.provable_prices(product.feature, vendors)
+        renewals = (
+            each
+            for each in prices
+            if may_succeed
+            and each.price.paid_with == fields.feature
+            and covers_version(each.code.version, product.version)
+        )
+        return next((each for each in prices if each.key == product.terms), None) or next(
+            renewals, None
+        )
+
     def _add_proof(
-        self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization, group: CodeGroup
+        self,
+        request: CheckoutRequest | CheckoutsRequest,
+        granted: Authorization,
+        group: CodeGroup | LicensedPrice,
     ) -> None:
         """Add a license proof to a checkout, unless it already got one for another nonce.
 
@@ -153,7 +194,7 @@ class ProofIssuer:
             and not group.code.program_options.get(SHARE)
         ):
             return
-        ttl_s = granted.ttl = _limit_ttl(granted.ttl, group.key)
+        ttl_s = granted.ttl = _limit_ttl(granted.ttl, group.code.max_ttl)
         if granted.heartbeat > ttl_s / 3:
             granted.heartbeat = ttl_s / 3
         seats = ProvedSeats(
@@ -238,7 +279,11 @@ class ProofIssuer:
     ) -> LedgerCheckout | None:
         """Return a renewed checkout if it needs a quota claim before it gets a license proof."""
         checkout = self._find_locally_renewed(row)
-        if checkout is None or not self._needs_counting(request, checkout.feature):
+        if (
+            checkout is None
+            or not checkout.count
+            or not self._needs_counting(request, checkout.feature)
+        ):
             return None
         return None if self._state.rights.held.get(row.id, _NO_CLAIM).proved else checkout
 
@@ -275,13 +320,17 @@ class ProofIssuer:
             if fields is None:
                 continue
             wanted = CodeFilter(fields.needs or None, (), vendors)
-            group = self._codes.find_proving_group(row.id, fields.feature, wanted, fields)
+            is_new = row.status == "converted"
+            group = self._find_proving_code(row.id, wanted, fields, may_succeed=not is_new)
             if group is None and checkout is not None:
                 self._propose_claim_if_room(checkout, nonce)
-            row.ttl = _limit_ttl(
-                row.ttl, group.key if group else self._codes.terms_of(row.id, fields)
+            max_ttl = (
+                group.code.max_ttl
+                if group
+                else parse_terms(self._codes.terms_of(row.id, fields)).max_ttl
             )
-            if is_forwarded:
+            row.ttl = _limit_ttl(row.ttl, max_ttl)
+            if is_forwarded or (is_new and group is None and fields.product is not None):
                 continue
             code_signature = ""
             if group is not None and version >= 3:
@@ -290,9 +339,7 @@ class ProofIssuer:
             before = self._grants.token_issuer.verify(token) if row.status == "converted" else None
             asked, ttl_ms = before.id if before is not None else row.id, round(row.ttl * 1000)
             proved.append(
-                ProvedSeats(
-                    asked, row.status, row.id, fields.feature, fields.count, ttl_ms, code_signature
-                )
+                ProvedSeats(asked, row.status, row.id, *fields.requested, ttl_ms, code_signature)
             )
         # A response that renews nothing, such as the first one of a failover, has nothing to prove.
         # Clients of the earlier formats were promised a signature on every response.
@@ -315,7 +362,11 @@ class ProofIssuer:
         fields = self._grants.token_issuer.verify(row.token or token)
         if fields is None or row.server in (None, self._context.name):
             return None
-        is_new = row.status == "converted" and self._needs_counting(request, fields.feature)
+        is_new = (
+            row.status == "converted"
+            and fields.count
+            and self._needs_counting(request, fields.feature)
+        )
         return (
             None if is_new and not self._state.rights.held.get(row.id, _NO_CLAIM).proved else fields
         )
@@ -389,6 +440,8 @@ class ProofIssuer:
         self, id: str, feature: str, count: int, wanted: CodeFilter
     ) -> TakeRight | None:
         """Build the command that counts existing seats as proved. Return None if none is needed."""
+        if not count:
+            return None
         state, selection = self._state, self._codes.select(feature, wanted)
         provable = self._signer.provable_seats(feature, wanted.vendors or ())
         claim, seats = state.rights.held.get(id, _NO_CLAIM), state.table.features.get(feature)
@@ -420,10 +473,9 @@ class ProofIssuer:
         return replace(command, terms=limits, sequence=sequence, changes_terms=True)
 
 
-def _limit_ttl(ttl_s: float, terms: str) -> float:
+def _limit_ttl(ttl_s: float, max_ttl_s: int | None) -> float:
     """Return the time to live of a seat whose license terms may limit it."""
-    max_ttl_s = parse_terms(terms).max_ttl
-    return float(max_ttl_s) if 0 < max_ttl_s < ttl_s else ttl_s
+    return float(max_ttl_s) if max_ttl_s and max_ttl_s < ttl_s else ttl_s
 
 
 async def _as_awaitable(result: _Response[HeartbeatAnswer]) -> _Response[HeartbeatAnswer]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.ledger import LedgerCheckout
+from licraft.core.prices import Product, requested_feature
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -46,14 +47,16 @@ class LingerManager:
         """The end time and the group of each lingering checkout, by checkout id."""
         self._renewed_s = 0.0
 
-    def linger_group(self, feature: str, client: ClientInfo | None) -> str:
+    def linger_group(
+        self, feature: str, client: ClientInfo | None, product: Product | None = None
+    ) -> str:
         """Return the key under which the client's seats are kept for it after checkin.
 
         Return "" if its seats would be freed immediately instead of lingering.
         """
-        if client is None or not self._linger_time_s(feature, client):
+        if client is None or not self._linger_time_s(feature, client, product):
             return ""
-        return _linger_group_name(feature, client.user, client.host)
+        return _linger_group_name(requested_feature(feature, product), client.user, client.host)
 
     def start_lingering(self, checkout: LedgerCheckout) -> bool:
         """Keep a checked-in checkout's seats for the same user and machine for a while.
@@ -61,7 +64,9 @@ class LingerManager:
         Return False if neither the policy nor the license sets a linger time.
         """
         fields = decode_trusted_token(checkout.token)
-        if not self._linger_time_s(checkout.feature, fields.client_info, fields.license_terms):
+        if not self._linger_time_s(
+            checkout.feature, fields.client_info, fields.product, fields.license_terms
+        ):
             return False
         id = LINGERING + checkout.id
         while self._grants.ledger.get(id) is not None or self._grants.has_moved_away(id):
@@ -77,14 +82,22 @@ class LingerManager:
         """Offer checked-in seats to their last user for reuse until the linger time expires."""
         fields = decode_trusted_token(checkout.token)
         client = fields.client_info
-        group = _linger_group_name(checkout.feature, client.user, client.host)
+        group = _linger_group_name(fields.requested[0], client.user, client.host)
         spent_s = max(0.0, self._clock.wall() - checkout.granted_at_s)
-        left_s = self._linger_time_s(checkout.feature, client, fields.license_terms) - spent_s
+        left_s = (
+            self._linger_time_s(checkout.feature, client, fields.product, fields.license_terms)
+            - spent_s
+        )
         self._deadlines[checkout.id] = self._clock.now() + left_s, group
         self._offers.add(group, checkout.id)
 
     def find_lingering_checkout(
-        self, feature: str, count: int, client: ClientIdentity, wanted: CodeFilter
+        self,
+        feature: str,
+        count: int,
+        client: ClientIdentity,
+        wanted: CodeFilter,
+        product: str = "",
     ) -> LedgerCheckout | None:
         """Return a checked-in checkout whose seats are still kept for this client, if any.
 
@@ -94,9 +107,11 @@ class LingerManager:
             return None
         _, user, host, _, _ = client
         found = None
-        for id in self._offers.offered_checkout_ids(_linger_group_name(feature, user, host)):
+        for id in self._offers.offered_checkout_ids(
+            _linger_group_name(product or feature, user, host)
+        ):
             checkout = self._grants.ledger.get(id)
-            if checkout is None or checkout.count < count:
+            if checkout is None or checkout.feature != feature or checkout.count < count:
                 continue
             if is_same_user(user, checkout.client.user) and is_same_host(
                 host, checkout.client.host
@@ -122,11 +137,15 @@ class LingerManager:
             if checkout is not None:
                 self._grants.checkin(id)
 
-    def _linger_time_s(self, feature: str, client: ClientInfo, terms: str = "") -> float:
+    def _linger_time_s(
+        self, feature: str, client: ClientInfo, product: Product | None, terms: str = ""
+    ) -> float:
         if not (client.user or client.host):
             return 0.0
-        rule = self._rules.find_rule("linger", feature, client)
-        options = self._licenses.terms.options_under(feature, terms)
+        rule = self._rules.find_rule(
+            "linger", feature, client, product=product.feature if product else ""
+        )
+        options = self._licenses.terms.options_of(feature, terms, product)
         return max(rule.time_s if rule else 0.0, parse_duration_option(options, LINGER))
 
 

@@ -6,13 +6,16 @@ failover need no special handling. `SeatAcquirer` does the waiting.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Mapping
 
+from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.pool_held_seats import PoolHeldSeats
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsAnswer, CheckoutsRequest
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire_request import AcquireRequest
 from licraft.server.checkout.admission import AdmissionController
+from licraft.server.checkout.alternatives import Choices
 from licraft.server.checkout.checkout_handler import CheckoutHandler
 from licraft.server.checkout.grant_plan import UNSHARED, AdmissionOptions
 from licraft.server.checkout.id_generator import IdGenerator
@@ -68,22 +71,32 @@ class MultiFeatureHandler:
 
     def _checkout_without_proof(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
         client = self._ids.ensure_client_id(client_fields(request.client))
-        return self._acquire_all_features(
-            AcquireRequest(self._split_by_feature(request), client, request.wait)
-        )
+        parts, pricing = self._split_by_feature(request), self._admission.pricing
+        has_prices = any(map(pricing.has_alternatives, parts))
+        choices = [pricing.list_alternatives(part) for part in parts] if has_prices else ()
+        return self._acquire_all_features(AcquireRequest(parts, client, request.wait), choices)
 
     async def checkout_for_booking(
-        self, request: CheckoutsRequest, since: int = 0
+        self, request: CheckoutsRequest, since: int, booked: Mapping[str, PoolHeldSeats]
     ) -> CheckoutsResult:
         """Grant unshared seats that are about to be transferred to a booking.
 
         If `since` is set, the request is queued as if it had arrived at that Raft log index.
+        `booked` has the seats that the booking already holds, which decide how more are paid.
         """
         client = self._ids.ensure_client_id(client_fields(request.client))
         acquire_request = AcquireRequest(
             self._split_by_feature(request), client, request.wait, since=since, options=UNSHARED
         )
-        return await self._acquire_all_features(acquire_request)
+        choices, pricing = [], self._admission.pricing
+        for part in acquire_request.parts:
+            if part.feature not in booked:
+                choices.append(pricing.list_alternatives(part, may_level=False))
+            elif isinstance(more := pricing.enlarge_booking(booked[part.feature], part), Problem):
+                return more.status, more
+            else:
+                choices.append([more])
+        return await self._acquire_all_features(acquire_request, choices)
 
     def check_admission(self, request: CheckoutsRequest, at_s: int | None = None) -> Problem | None:
         """Return a denial that would apply even if all seats were free, otherwise None.
@@ -94,12 +107,20 @@ class MultiFeatureHandler:
         if (denial := self._responses.check_can_grant()) is not None:
             return denial
         for part in self._split_by_feature(request):
-            plan = self._admission.admit(part, client, options=AdmissionOptions(policy_time_s=at_s))
-            if isinstance(plan, Problem):
-                return plan
-            if part.count > self._grants.state.table.features[part.feature].deployed:
-                return self._admission.build_denial(DenialCode.NO_SEATS, part)
+            ways = self._admission.pricing.list_alternatives(part, may_level=False)
+            denials = [self._check_part(way, client, at_s) for way in ways]
+            if all(denials):
+                return denials[0]
         return None
+
+    def _check_part(
+        self, part: CheckoutRequest, client: ClientIdentity, at_s: int | None
+    ) -> Problem | None:
+        plan = self._admission.admit(part, client, options=AdmissionOptions(policy_time_s=at_s))
+        if isinstance(plan, Problem):
+            return plan
+        is_too_large = part.count > self._grants.state.table.features[part.feature].deployed
+        return self._admission.build_denial(DenialCode.NO_SEATS, part) if is_too_large else None
 
     def _split_by_feature(self, request: CheckoutsRequest) -> list[CheckoutRequest]:
         """Split the request into one request per feature, sorted by feature name."""
@@ -120,6 +141,8 @@ class MultiFeatureHandler:
             for number, feature in enumerate(sorted(request.features), 1)
         ]
 
-    async def _acquire_all_features(self, acquire_request: AcquireRequest) -> CheckoutsResult:
-        status, response = await self._checkouts.acquire(acquire_request)
+    async def _acquire_all_features(
+        self, acquire_request: AcquireRequest, choices: Choices
+    ) -> CheckoutsResult:
+        status, response = await self._checkouts.acquire(acquire_request, choices)
         return status, response if isinstance(response, Problem) else CheckoutsAnswer(response)

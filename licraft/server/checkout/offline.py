@@ -12,6 +12,7 @@ import hashlib
 import hmac
 from base64 import b32encode
 from collections.abc import Awaitable, Callable, Iterator
+from datetime import date
 from operator import attrgetter
 from typing import Any
 
@@ -22,12 +23,13 @@ from licraft.core.commands import EndKept, ExtendKept, KeepSeats
 from licraft.core.license_expiry import licensed_until
 from licraft.core.license_terms import choose_terms, parse_terms
 from licraft.core.pool_held_seats import HoldEndReason, HoldPurpose, PoolHeldSeats
+from licraft.core.prices import Product
 from licraft.core.state import PoolState
 from licraft.licensing.codes import vendor_of
 from licraft.offline.fingerprint import is_same_machine
 from licraft.offline.ticket import Ticket, sign_ticket
 from licraft.policies.rule import MAX_SEATS, PolicyRule
-from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.offline import (
     OfflineList,
     OfflineRenewal,
@@ -40,21 +42,31 @@ from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.checkout_handler import CheckoutResult
 from licraft.server.checkout.license_proofs import ProofIssuer
+from licraft.server.checkout.paid_request import (
+    PaidRequest,
+    product_name,
+    product_of,
+)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.pool_key import extract_key_seed
 from licraft.server.context import ServerContext
+from licraft.server.events.stream import product_view
 from licraft.server.license.code_selection import CodeFilter, CodeSelector
 from licraft.server.license.manager import LicenseManager
+from licraft.server.license.prices import LicensedPrice
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import (
     DEFAULT_MAX_OFFLINE_S,
     DEFAULT_OFFLINE_S,
     OFFLINE,
     CodeGroup,
+    parse_duration_option,
 )
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.seats.transfer import transfer_checkouts
 from licraft.util.clock import format_timestamp
 from licraft.util.text_input import sanitize_name
@@ -86,8 +98,10 @@ class OfflineCheckoutHandler:
         proofs: ProofIssuer,
         licenses: LicenseManager,
         codes: CodeSelector,
+        pricing: Pricing,
         checkout: CheckoutFunction,
     ) -> None:
+        self._pricing = pricing
         self._context = context
         self._grants = grants
         self._rules = rules
@@ -130,20 +144,7 @@ class OfflineCheckoutHandler:
         return taking
 
     async def _perform_checkout(self, request: OfflineRequest) -> tuple[int, OfflineSeat | Problem]:
-        client = client_fields(request.client)
-        rule = self._rules.find_rule("offline", request.feature, request.client)
-        wanted = CodeFilter(request.version or None, tuple(request.options or ()))
-        longest_s, whose = self._max_duration("", request.feature, wanted, rule)
-        if not longest_s:
-            detail = f"{request.feature}: offline use is forbidden by {whose}"
-            return 403, Problem(403, DenialCode.EXCLUDED, detail)
-        if request.seconds is not None and request.seconds > longest_s:
-            most = format_duration(longest_s)
-            detail = f"{request.feature}: offline use is limited to {most} by {whose}"
-            return 403, Problem(403, DenialCode.LIMIT_REACHED, detail, field="seconds")
-        wanted = self._prefer_provable_seats(
-            request, structs.replace(wanted, offline_s=request.seconds or 1.0)
-        )
+        """Try the feature's own seats and then each of its prices. Return the first denial."""
         plain = CheckoutRequest(
             request.feature,
             request.count,
@@ -152,28 +153,59 @@ class OfflineCheckoutHandler:
             client=request.client,
             options=request.options,
         )
-        result = self._checkout(plain, wanted)
+        proved = CodeFilter(request.version or None, tuple(request.options or ()), vendors=())
+        denials = []
+        for way in self._pricing.list_alternatives(plain, may_level=False, wanted=proved):
+            status, response = await self._check_out_seats(request, way)
+            if status not in (403, 409):
+                return status, response
+            denials.append((status, response))
+        return max(denials, key=lambda denial: denial[0])  # A shortage may be over soon.
+
+    async def _check_out_seats(
+        self, request: OfflineRequest, way: CheckoutRequest
+    ) -> tuple[int, OfflineSeat | Problem]:
+        client, feature, product = client_fields(request.client), way.feature, product_of(way)
+        rule = self._rules.find_rule("offline", feature, request.client, product=product_name(way))
+        wanted = CodeFilter(way.version or None, tuple(way.options or ()))
+        longest_s, whose = self._max_duration("", feature, product, wanted, rule)
+        if not longest_s:
+            detail = f"{request.feature}: offline use is forbidden by {whose}"
+            return 403, Problem(403, DenialCode.EXCLUDED, detail)
+        if request.seconds is not None and request.seconds > longest_s:
+            most = format_duration(longest_s)
+            detail = f"{request.feature}: offline use is limited to {most} by {whose}"
+            return 403, Problem(403, DenialCode.LIMIT_REACHED, detail, field="seconds")
+        wanted = self._prefer_provable_seats(
+            way, structs.replace(wanted, offline_s=request.seconds or 1.0)
+        )
+        result = self._checkout(way, wanted)
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Problem):
             # The same request may have succeeded on another server, using up the seats.
             kept = self._state.kept.get(request.id)
             return (status, response) if kept is None else self._respond_to_retry(kept, request)
-        longest_s, _ = self._max_duration(request.id, request.feature, wanted, rule)
-        until_s = self._expiry_time(
-            request.id, request.feature, request.seconds, longest_s, request.count
-        )
-        group = self._codes.find_proving_group(request.id, request.feature, wanted)
+        fields = decode_trusted_token(response.token)  # The price may have changed meanwhile.
+        count, product = fields.count, fields.product
+        longest_s, _ = self._max_duration(request.id, feature, product, wanted, rule)
+        until_s = self._expiry_time(request.id, feature, product, request.seconds, longest_s, count)
+        group = self._codes.find_proving_group(request.id, feature, wanted)
+        # A rule for the product counts its seats, whether they are its own or paid for.
+        is_own_rule = rule is self._rules.find_rule("offline", request.feature, request.client)
+        limits_product = is_own_rule and self._pricing.is_product(request.feature)
         command = KeepSeats(
             self._context.name,
             request.id,
-            request.feature,
-            request.count,
+            feature,
+            count,
             client,
             until_s,
             self._encode_fingerprint(request.machine),
             rule.people if rule is not None else "",
-            self._max_offline_seats(request.feature, rule),
+            self._max_offline_seats(way, rule, of_product=limits_product),
             vendor_of(group.code, self._licenses.vendor_keys) if group is not None else "",
+            product,
+            limits_product,
         )
         outcome = await self._transfer_to_pool(command)
         if isinstance(outcome, Problem):
@@ -197,7 +229,7 @@ class OfflineCheckoutHandler:
             return self._respond_to_retry(kept, request)
         return 201, self._issue_offline_ticket(request.id, kept, request.machine)
 
-    def _prefer_provable_seats(self, request: OfflineRequest, wanted: CodeFilter) -> CodeFilter:
+    def _prefer_provable_seats(self, request: CheckoutRequest, wanted: CodeFilter) -> CodeFilter:
         """Require a license proof if a seat with one is free, because applications may need it."""
         feature, proved = request.feature, structs.replace(wanted, vendors=())
         selection = self._codes.select(feature, proved)
@@ -237,7 +269,12 @@ class OfflineCheckoutHandler:
         user are not enough, because anyone can look those up.
         """
         user = client_fields(request.client)[1]
-        same = known.purpose, known.feature, known.count, sanitize_name(known.client.user)
+        same = (
+            known.purpose,
+            known.requested_feature,
+            known.requested_count,
+            sanitize_name(known.client.user),
+        )
         asked = HoldPurpose.OFFLINE, request.feature, request.count, user
         if same != asked or not self._is_same_machine(known, request.machine):
             return 400, Problem(400, DenialCode.INVALID_REQUEST, "another request used this id")
@@ -259,22 +296,31 @@ class OfflineCheckoutHandler:
         if kept.about and not self._is_same_machine(kept, request.machine):
             return _wrong_machine_error(kept)
         client = ClientInfo(*kept.client)
-        denied = self._rules.check_access(kept.feature, client)
+        product, name = kept.product, kept.requested_feature
+        denied = (
+            self._rules.check_access(name, client)
+            if product is None
+            else self._rules.check_product_access(kept.feature, name, client)
+        )
         if denied is not None and not denied.opens:
             return denied  # A holder keeps its seats outside opening hours.
-        rule = self._rules.find_rule("offline", kept.feature, client)
+        rule = self._rules.find_rule("offline", kept.feature, client, product=name)
         wanted = self._filter_for_ticket(id, kept)
         await self._proofs.commit_claim(id, kept.feature, kept.count, wanted)
-        longest_s, whose = self._max_duration(id, kept.feature, wanted, rule)
+        longest_s, whose = self._max_duration(id, kept.feature, product, wanted, rule)
         if not longest_s:
-            detail = f"{kept.feature}: offline use is now forbidden by {whose}"
+            detail = f"{name}: offline use is now forbidden by {whose}"
             return Problem(403, DenialCode.EXCLUDED, detail)
-        if kept.vendor and self._codes.find_proving_group(id, kept.feature, wanted) is None:
-            detail = (
-                f"{kept.feature}: its vendor's license codes have no seat for this checkout now"
-            )
+        has_price = product is None or self._licenses.terms.price_of(kept.feature, product)
+        is_unproved = (
+            kept.vendor
+            and kept.count
+            and not self._codes.find_proving_group(id, kept.feature, wanted)
+        )
+        if is_unproved or not has_price:
+            detail = f"{name}: its vendor's license codes have no seat for this checkout now"
             return Problem(403, DenialCode.NOT_LICENSED, detail)
-        until_s = self._expiry_time(id, kept.feature, request.seconds, longest_s)
+        until_s = self._expiry_time(id, kept.feature, product, request.seconds, longest_s)
         outcome = await self._commit_command(
             ExtendKept(id, until_s, self._encode_fingerprint(request.machine))
         )
@@ -335,6 +381,7 @@ class OfflineCheckoutHandler:
                 format_timestamp(kept.until_s),
                 kept.written_off,
                 format_timestamp(kept.since_s),
+                product_view(kept.product),
             )
             for id, kept in found
         )
@@ -364,7 +411,12 @@ class OfflineCheckoutHandler:
     # -- duration and seat limits -------------------------------------------------------------
 
     def _max_duration(
-        self, id: str, feature: str, wanted: CodeFilter, rule: PolicyRule | None
+        self,
+        id: str,
+        feature: str,
+        product: Product | None,
+        wanted: CodeFilter,
+        rule: PolicyRule | None,
     ) -> tuple[float, str]:
         """Return the maximum offline duration, and a description of what sets that limit.
 
@@ -379,6 +431,15 @@ class OfflineCheckoutHandler:
         group = min(own, key=_OFFLINE_S) if own else max(fitting, key=_OFFLINE_S, default=None)
         if group is not None and OFFLINE in group.code.program_options:
             longest_s, whose = group.max_offline_s, "its license"
+        if (
+            OFFLINE in (options := self._licenses.terms.options_of(feature, "", product))
+            and product
+        ):
+            allowed_s = parse_duration_option(options, OFFLINE)
+            longest_s = min(longest_s, allowed_s) if whose == "its license" else allowed_s
+            whose = "its license"
+        elif product is not None:
+            longest_s = min(longest_s, DEFAULT_MAX_OFFLINE_S)  # A client checks its price code.
         if rule is not None and rule.time_s < longest_s:
             longest_s, whose = rule.time_s, self._describe_policy_rule(rule)
         return longest_s, whose
@@ -393,7 +454,13 @@ class OfflineCheckoutHandler:
         return [licensed[key] for key, _ in (claim.terms if claim else ()) if key in licensed]
 
     def _expiry_time(
-        self, id: str, feature: str, asked_s: float | None, longest_s: float, more: int = 0
+        self,
+        id: str,
+        feature: str,
+        product: Product | None,
+        asked_s: float | None,
+        longest_s: float,
+        more: int = 0,
     ) -> int:
         """Return when the offline checkout expires.
 
@@ -402,6 +469,9 @@ class OfflineCheckoutHandler:
         """
         state = self._state
         until_s = state.time_s + round(min(longest_s, asked_s or DEFAULT_OFFLINE_S))
+        price = product and self._licenses.terms.price_of(feature, product)
+        if price is not None and price.code.expires is not None:
+            until_s = min(until_s, self._end_of_day_s(price.code.expires))
         seats = state.table.features.get(feature)
         if seats is None or seats.expires is None:
             return until_s
@@ -411,20 +481,28 @@ class OfflineCheckoutHandler:
             # The other codes count toward `last`, but cannot take over these seats.
             own = (group.code.expires for group in self._find_own_codes(id, feature, CodeFilter()))
             last = min(filter(None, (last, *own)), default=None)
-        if last is None:
-            return until_s
-        midnight_s = state.time_s // _DAY_S * _DAY_S
-        return min(until_s, midnight_s + ((last - state.pool_day).days + 1) * _DAY_S)
+        return until_s if last is None else min(until_s, self._end_of_day_s(last))
 
-    def _max_offline_seats(self, feature: str, rule: PolicyRule | None) -> int | None:
+    def _end_of_day_s(self, day: date) -> int:
+        state = self._state
+        return (state.time_s // _DAY_S + (day - state.pool_day).days + 1) * _DAY_S
+
+    def _max_offline_seats(
+        self, way: CheckoutRequest, rule: PolicyRule | None, *, of_product: bool
+    ) -> int | None:
         """Return how many seats the users matched by `rule` may have offline in total.
 
         Return None if there is no limit.
         """
-        seats = self._state.table.features.get(feature)
+        seats = self._state.table.features.get(way.feature)
         if rule is None or seats is None or (rule.seats == MAX_SEATS and not rule.kept):
             return None
-        return min(rule.seats, max(0, seats.deployed - rule.kept))
+        total = seats.deployed
+        if of_product and isinstance(way, PaidRequest):
+            price = way.price.price
+            units = price.units_for(1)
+            total = min(price.cap or MAX_SEATS, total // units if units else MAX_SEATS)
+        return min(rule.seats, max(0, total - rule.kept))
 
     def _describe_policy_rule(self, rule: PolicyRule | None) -> str:
         if rule is None:
@@ -460,14 +538,23 @@ class OfflineCheckoutHandler:
         self, id: str, kept: PoolHeldSeats, machine: list[str]
     ) -> OfflineSeat:
         version, options = self._licenses.terms_for_checkout(id, kept.feature)
-        group = self._codes.find_proving_group(id, kept.feature, self._filter_for_ticket(id, kept))
+        wanted, product = self._filter_for_ticket(id, kept), kept.product
+        group: CodeGroup | LicensedPrice | None = self._codes.find_proving_group(
+            id, kept.feature, wanted
+        )
+        if product is not None:
+            price = self._licenses.terms.price_of(kept.feature, product)
+            version, options = (price.code.version, price.options) if price else (None, {})
+            provable = self._pricing.provable_prices(product.feature, wanted.vendors or ())
+            alike = (each for each in provable if price and each.key == price.key)
+            group = next(alike, None) if group or not kept.count else None
         if group is not None:
             version, options = group.code.version, group.code.program_options
         key = self._signer.key
         ticket = Ticket(
             id,
-            kept.feature,
-            kept.count,
+            kept.requested_feature,
+            kept.requested_count,
             self._state.pool,
             key.public,
             self._derive_holder_key(id),
@@ -481,7 +568,10 @@ class OfflineCheckoutHandler:
             group.code.code if group is not None else "",
         )
         text = sign_ticket(ticket, key.sign)
-        return OfflineSeat(id, kept.feature, kept.count, format_timestamp(kept.until_s), text)
+        seat = OfflineSeat(id, ticket.feature, ticket.count, format_timestamp(kept.until_s), text)
+        if product is not None:
+            seat.paid = FeatureCount(kept.feature, kept.count)
+        return seat
 
     def _derive_holder_key(self, id: str) -> str:
         """Derive the secret that a client needs to renew or check in its offline checkout."""
@@ -500,8 +590,8 @@ _ENDED_ERROR = Problem(409, DenialCode.REMOVED, "this offline checkout has ended
 
 def _wrong_machine_error(kept: PoolHeldSeats) -> Problem:
     detail = (
-        f"{kept.feature}: this seat was checked out on another machine; check one out for "
-        "offline use on this machine"
+        f"{kept.requested_feature}: this seat was checked out on another machine; check one "
+        "out for offline use on this machine"
     )
     return Problem(403, DenialCode.EXCLUDED, detail)
 

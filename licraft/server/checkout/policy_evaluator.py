@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime, tzinfo
@@ -17,7 +18,13 @@ from licraft.core.product_version import covers_version
 from licraft.errors import TextError
 from licraft.policies.ldap_membership import LdapMembership
 from licraft.policies.lint import find_unsupported_rules
-from licraft.policies.policy import Policy, PolicyIssue, QuotaDemand, read_policy
+from licraft.policies.policy import (
+    Policy,
+    PolicyIssue,
+    QuotaDemand,
+    SoldProducts,
+    read_policy,
+)
 from licraft.policies.rule import DEFAULT_PRIORITY, PolicyRule
 from licraft.policies.schedule import to_utc_datetime
 from licraft.policies.subjects import PolicyClient
@@ -26,6 +33,7 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.rpc import EMPTY, RAW, Rpc
+from licraft.server.license.terms import LicensedTerms
 from licraft.util.clock import format_timestamp
 
 log = logging.getLogger(__name__)
@@ -54,7 +62,11 @@ class PolicyEvaluator:
     `wait_until_loaded`.
     """
 
-    def __init__(self, replicated: ReplicatedState) -> None:
+    def __init__(
+        self, replicated: ReplicatedState, terms: Callable[[], LicensedTerms] | None = None
+    ) -> None:
+        """`terms` returns the installed license, whose prices reservations of products need."""
+        self._terms = terms
         self._replicated = replicated
         self._file = NO_POLICY
         self._license = NO_LICENSE
@@ -205,6 +217,21 @@ class PolicyEvaluator:
             )
         return self._denial_cache[cache_key]
 
+    def check_product_access(
+        self, feature: str, product: str, client: ClientInfo | None, at_s: int | None = None
+    ) -> Problem | None:
+        """Like `check_access`, for a product that is paid with `feature`. Both must be allowed.
+
+        A rule that covers both names, such as a final `deny *`, counts only for the product.
+        """
+        denial = self.check_access(product, client, at_s)
+        if denial is not None or (denial := self.check_access(feature, client, at_s)) is None:
+            return denial
+        at = self._pool_time() if at_s is None else to_utc_datetime(at_s)
+        person = self._make_policy_client(_make_cache_key(feature, client))
+        rule = self.current.find_access_rule(feature, person, at)
+        return None if any(rule is each for each in self.current.rules_for(product)) else denial
+
     def _make_policy_client(self, key: _CacheKey) -> PolicyClient:
         _, user, host, address, project, app, display = key
         person = PolicyClient(user, host, address, project or "", app, display or "")
@@ -214,52 +241,80 @@ class PolicyEvaluator:
         return to_utc_datetime(self._replicated.state.time_s)
 
     def find_rule(
-        self, verb: str, feature: str, client: ClientInfo | None, at_s: float | None = None
+        self,
+        verb: str,
+        feature: str,
+        client: ClientInfo | None,
+        at_s: float | None = None,
+        product: str = "",
     ) -> PolicyRule | None:
         """Return the first policy rule of a kind that matches the client now or at `at_s`.
 
-        `verb` is the keyword that names the kind of rule, such as `idle`.
+        `verb` is the keyword that names the kind of rule, such as `idle`. If the feature pays for a
+        `product`, a rule for that takes precedence.
         """
         policy = self.policy
         if verb not in policy.rule_types:
             return None
         at = self._pool_time() if at_s is None else to_utc_datetime(int(at_s))
-        return policy.find_first_rule(
-            verb, feature, self._make_policy_client(_make_cache_key(feature, client)), at
-        )
+        person = self._make_policy_client(_make_cache_key(feature, client))
+        own = policy.find_first_rule(verb, product, person, at) if product else None
+        return own or policy.find_first_rule(verb, feature, person, at)
 
-    def queue_priority(self, feature: str, client: ClientInfo | None) -> int:
+    def queue_priority(self, feature: str, client: ClientInfo | None, product: str = "") -> int:
         """Return the client's priority in the feature's queue. Lower values are served first."""
         policy = self.policy
         if policy.rule_types.isdisjoint(("priority", "reserve")):
             return DEFAULT_PRIORITY
-        return policy.queue_priority(
-            feature, self._make_policy_client(_make_cache_key(feature, client)), self._pool_time()
-        )
+        person, at = self._make_policy_client(_make_cache_key(feature, client)), self._pool_time()
+        own = policy.queue_priority(product, person, at) if product else DEFAULT_PRIORITY
+        return policy.queue_priority(feature, person, at) if own == DEFAULT_PRIORITY else own
 
     def may_overtake_in_queue(self, feature: str, count: int, client: ClientInfo | None) -> bool:
         """Return whether a request for `count` seats may be served before larger waiting ones."""
         rule = self.find_rule("overtake", feature, client)
         return rule is not None and count <= rule.seats
 
-    def quota_demand(self, feature: str, client: ClientInfo | None) -> QuotaDemand | None:
+    def quota_demand(
+        self, feature: str, client: ClientInfo | None, product: str = ""
+    ) -> QuotaDemand | None:
         """Return the policy's limits and reservations that a checkout counts against.
 
-        Return None if there are none.
+        Return None if there are none. `product` is what the seats pay for.
         """
         policy = self.policy
         if not policy.has_quotas:
             return None
-        cache_key = _make_cache_key(feature, client)
+        cache_key = _make_cache_key(f"{feature}\n{product}" if product else feature, client)
         if cache_key not in self._demand_cache:
             if len(self._demand_cache) >= MAX_CACHED_DECISIONS:
                 self._demand_cache.clear()
             person = self._make_policy_client(cache_key)
             versions = self._count_versions(feature)
             self._demand_cache[cache_key] = policy.quota_demand(
-                feature, person, self._pool_time(), versions
+                feature, person, self._pool_time(), versions, product, self._list_sold(feature)
             )
         return self._demand_cache[cache_key]
+
+    def product_demand(self, product: str, client: ClientInfo | None) -> QuotaDemand | None:
+        """Return the quotas that count seats of a product which are paid with another feature."""
+        demand = self.quota_demand(product, client)
+        if (
+            demand is None
+            or not demand.reserved
+            or product not in self._replicated.state.table.features
+        ):
+            return demand
+        # The reservation, whose key is the last, is for the product's own seats.
+        return QuotaDemand(demand.keys[:-1], demand.limits) if demand.keys[:-1] else None
+
+    def _list_sold(self, feature: str) -> SoldProducts:
+        if self._terms is None or "reserve" not in self.current.rule_types:
+            return ()
+        terms, features = self._terms(), self._replicated.state.table.features
+        names = (name for name in terms.products.get(feature, ()) if name not in features)
+        first = [(name, terms.licensed_prices(name)[0].price) for name in names]
+        return [(name, price) for name, price in first if price.paid_with == feature]
 
     def can_recount_limits(self, feature: str) -> bool:
         """Return whether a checkout's token is enough to find the feature's limits for it."""
@@ -269,24 +324,41 @@ class PolicyEvaluator:
         return self._recountable_cache[feature]
 
     def updated_quota_keys(
-        self, feature: str, client: ClientInfo, keys: tuple[str, ...]
+        self, feature: str, client: ClientInfo, keys: tuple[str, ...], product: str = ""
     ) -> tuple[str, ...] | None:
         """Return a checkout's new quota counters if its user's LDAP groups have changed them."""
-        cache_key = _make_cache_key(feature, client), keys
+        cache_key = _make_cache_key(f"{feature}\n{product}", client), keys
         if cache_key not in self._keys_cache:
             if len(self._keys_cache) >= MAX_CACHED_DECISIONS:
                 self._keys_cache.clear()
             person = self._make_policy_client(cache_key[0])
-            self._keys_cache[cache_key] = self.current.update_quota_keys(feature, person, keys)
+            self._keys_cache[cache_key] = self.current.update_quota_keys(
+                feature, person, keys, product, self._list_sold(feature)
+            )
         found = self._keys_cache[cache_key]
         return None if set(found) == set(keys) else found
+
+    def updated_product_keys(
+        self, product: str, client: ClientInfo, keys: tuple[str, ...]
+    ) -> tuple[str, ...] | None:
+        """Like `updated_quota_keys`, for the counters of `product_demand`."""
+        found = self.updated_quota_keys(product, client, keys)
+        if (
+            found
+            and product in self._replicated.state.table.features
+            and self.active_reservations(product)
+        ):
+            found = found[:-1]
+        return None if found is None or set(found) == set(keys) else found
 
     def active_reservations(self, feature: str) -> tuple[tuple[str, int], ...]:
         """Return the feature's current reservations as (quota counter key, seats) pairs."""
         policy = self.policy
         if "reserve" not in policy.rule_types:
             return ()
-        return policy.list_reservations(feature, self._pool_time(), self._count_versions(feature))
+        return policy.list_reservations(
+            feature, self._pool_time(), self._count_versions(feature), self._list_sold(feature)
+        )
 
     def reserved_seats_by_feature(self) -> dict[str, int]:
         """Return the number of currently reserved seats for each feature that has any."""

@@ -17,12 +17,15 @@ from msgspec import structs
 
 from licraft.core.license_terms import choose_terms
 from licraft.core.pool_held_seats import booked_seats_id
-from licraft.core.quota import QuotaState
+from licraft.core.quota import ProductQuotaKind, QuotaState
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.paid_request import (
+    product_name,
+)
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import CodeSelector
 from licraft.server.seats.quota_waiters import QuotaWaiterRegistry, limit_quota_name
@@ -80,17 +83,18 @@ class QuotaChecker:
         if is_gone or (plan.demand is None and plan.kind is not GrantKind.BOOKED):
             return _UNLIMITED
         count = max(0, request.count - plan.freed)
-        limits = list(self._iter_quotas(request, plan))
-        names = tuple(name for name, _, _ in limits)
-        for name, reason, fits in limits:
-            if not fits(count):
-                return QuotaCheckResult((name,), (name, count), reason)
-        for name, _, fits in limits:
-            if count and not fits(count + self._quota_waiters.seats_ahead(name, order, fits)):
+        limits = [(*quota, count) for quota in self._iter_quotas(request, plan)]
+        limits += self._iter_product_quotas(request, plan)
+        names = tuple(name for name, _, _, _ in limits)
+        for name, reason, fits, seats in limits:
+            if not fits(seats):
+                return QuotaCheckResult((name,), (name, seats), reason)
+        for name, _, fits, seats in limits:
+            if seats and not fits(seats + self._quota_waiters.seats_ahead(name, order, fits)):
                 # The earlier request may turn out to be blocked, so keep this request's position on
                 # its other quotas.
                 kept = [each for each in names if each != name and each in awaited]
-                return QuotaCheckResult((name, *kept), (name, count, *kept))
+                return QuotaCheckResult((name, *kept), (name, seats, *kept))
         if plan.demand is None or not plan.demand.reserved or not count:
             return QuotaCheckResult(names)
         quota_check = self._check_reservations(
@@ -119,7 +123,11 @@ class QuotaChecker:
                     is None
                 )
 
-            yield booked_seats_id(job, feature), WaitReason.BOOKING, is_booked
+            yield (
+                booked_seats_id(job, product_name(request) or feature),
+                WaitReason.BOOKING,
+                is_booked,
+            )
             return
         for key, most in demand.limits:
             yield (
@@ -145,12 +153,32 @@ class QuotaChecker:
         if (terms := demand.terms) is not None:
             free = self._codes.free_seats(feature, terms, plan.checkout.id if plan.checkout else "")
             # The caller subtracts the seats of a replaced checkout, which `free` includes.
-            freed, is_proved = min(plan.freed, request.count), bool(terms.provable)
+            freed, is_proved = max(0, min(plan.freed, request.count)), bool(terms.provable)
 
             def has_terms(count: int) -> bool:
                 return bool(choose_terms(free, count + freed, proved=is_proved))
 
             yield f"{feature}/terms {terms.name}", WaitReason.SEATS, has_terms
+
+    def _iter_product_quotas(
+        self, request: CheckoutRequest, plan: GrantPlan
+    ) -> Iterator[tuple[str, WaitReason, _Fits, int]]:
+        """Yield the same for the quotas of a request's product, and the seats that it needs."""
+        demand, old_id = (
+            plan.demand.product if plan.demand else None,
+            plan.checkout.id if plan.checkout else "",
+        )
+        if demand is None:
+            return
+        for quota in self._replicated.state.rights.iter_product_quotas(
+            request.feature, demand, old_id
+        ):
+            is_limit = quota.kind is ProductQuotaKind.LIMIT
+            name = limit_quota_name(quota.key, quota.most) if is_limit else quota.key
+            seats = demand.claim.seats
+            fits = _make_capacity_test(quota.room)
+            # A request that takes the place of another checkout does not queue behind others.
+            yield name, WaitReason.LIMIT, fits, 0 if old_id and fits(seats) else seats
 
     def _check_reservations(
         self, feature: str, count: int, demand: QuotaDemand, order: QueueOrder, *, overtakes: bool

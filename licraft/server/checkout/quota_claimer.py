@@ -9,6 +9,8 @@ can cause a limit to be exceeded. A checkout needs a claim only in these cases:
 
 * The client needs a license proof, and the pool can give one for only some of its seats.
 
+* The seats pay for a product that has a cap or is leveled.
+
 A busy server reuses claims on limits, so that most checkouts need no commit (see `quota_shares`).
 """
 
@@ -30,8 +32,9 @@ from licraft.core.commands import Command, EndRights, NoteRights, TakeRight
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license_terms import choose_terms
 from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
+from licraft.core.prices import Product, ProductClaim, ProductDemand, requested_feature
 from licraft.core.product_version import count_too_old_versions
-from licraft.core.quota import QuotaClaim
+from licraft.core.quota import ProductQuotaKind, QuotaClaim
 from licraft.core.state import PoolState, ServerStatus
 from licraft.errors import ProposalError
 from licraft.policies.policy import QuotaDemand
@@ -40,16 +43,28 @@ from licraft.schema.events import LINGERING
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
+from licraft.server.checkout.paid_request import (
+    PaidRequest,
+    product_name,
+)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.product_quotas import (
+    build_cap_denial,
+    find_missing_product_claim,
+    find_product_demand,
+    satisfies_product_demand,
+)
 from licraft.server.checkout.quota_shares import QuotaShares, is_share_id, share_counter
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector
+from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
+from licraft.server.seats.transfer import propose_seat_transfer
 
 COMMIT_TIMEOUT_S = 4.0
 _SCAN_BATCH_SIZE = 500
@@ -72,6 +87,7 @@ class _MissingClaim(NamedTuple):
     """The key of its license terms, and whether it has a license proof."""
     is_rekeyed: bool = False
     """Whether `keys` replaces the keys of an existing claim."""
+    product: ProductClaim | None = None
 
 
 class QuotaClaimer:
@@ -85,7 +101,9 @@ class QuotaClaimer:
         responses: ResponseBuilder,
         signer: ProofSigner,
         codes: CodeSelector,
+        licenses: LicenseManager,
     ) -> None:
+        self._licenses = licenses
         self._context = context
         self._grants = grants
         self._rules = rules
@@ -125,7 +143,7 @@ class QuotaClaimer:
 
         Also return None if the committed claim `claim_id` is already sufficient.
         """
-        demand = self._rules.quota_demand(request.feature, request.client)
+        demand = self._rules.quota_demand(request.feature, request.client, product_name(request))
         seats = self._state.table.features.get(request.feature)
         version = request.version
         if (
@@ -136,9 +154,17 @@ class QuotaClaimer:
             newer = self._rules.reservations_for_version(request.feature, version)
             demand = replace(demand or QuotaDemand(), version=version, newer=newer)
         selection = self._codes.select(request.feature, wanted)
-        if selection.needs_claim:
+        if selection.needs_claim and request.count:
             proofs = selection.provable.seats if selection.provable else None
             demand = replace(demand or QuotaDemand(), proofs=proofs, terms=selection.demand)
+        if isinstance(request, PaidRequest):
+            product = find_product_demand(request, self._state, self._licenses.terms, self._rules)
+            if demand is not None and not request.count:
+                demand = QuotaDemand(demand.keys)  # Its units may rise when another member ends.
+            if product is not None:
+                demand = (
+                    replace(demand, product=product) if demand else QuotaDemand(product=product)
+                )
         if demand is not None and claim_id and self.has_claim(claim_id, request.count, demand):
             return None
         return demand
@@ -150,6 +176,41 @@ class QuotaClaimer:
         claim = self._state.rights.held.get(id, _NO_CLAIM)
         is_own = self._context.name in claim.servers and id not in self._releasing
         return is_own and _claim_satisfies_demand(claim, demand)
+
+    def has_joined(self, request: PaidRequest) -> bool:
+        """Return whether a leveled request is a member of its group, so that it is paid for."""
+        id, member = request.id or "", request.member
+        if member is None or id in self._releasing or id not in self._state.rights.held:
+            return False
+        claim = self._state.rights.held[id]
+        return self._context.name in claim.servers and satisfies_product_demand(
+            claim, ProductDemand(member)
+        )
+
+    def is_claimed_elsewhere(self, id: str) -> bool:
+        """Return whether there is a claim with this ID that this server has no part in."""
+        claim = self._state.rights.held.get(id)
+        return claim is not None and self._context.name not in claim.servers
+
+    async def catch_up(self) -> None:
+        """Wait until this server has applied all claims and releases that are already committed."""
+        await asyncio.wait(
+            [self._submit(EndRights(self._context.name, ()))], timeout=COMMIT_TIMEOUT_S
+        )
+
+    def is_releasing_product(self, ids: Iterable[str]) -> bool:
+        """Return whether these checkouts hold a cap or a charge that is worth waiting for.
+
+        It is not on a busy server, whose clients would be slowed down by a second commit.
+        """
+        held = self._state.rights.held
+        return not self.shares.is_busy() and any(id in held and held[id].product for id in ids)
+
+    async def wait_for_releases(self, timeout_s: float) -> None:
+        """Wait until the releases that this server has decided on are committed."""
+        self._send_releases()
+        if self._pending_release is not None:
+            await asyncio.wait([self._pending_release], timeout=timeout_s)
 
     def pin_claims(self, ids: Iterable[str]) -> None:
         """Protect the quota claims of checkouts that are still being acquired.
@@ -173,9 +234,10 @@ class QuotaClaimer:
         decided yet.
 
         `old` is a checkout that will end when this one is granted, so its seats count as available.
-        If `may_share` is true, the claim may be a share.
+        If `may_share` is true, the claim may be a share. For a leveled request, the caller must
+        have set its seats aside, and this method takes them over.
         """
-        id, shares = request.id or "", self.shares
+        id, shares, product = request.id or "", self.shares, demand.product
         if may_share and (share := shares.build_claim(id, request.feature, request.count, demand)):
             effect = await self._commit(share, is_batched=shares.are_claims_sparse())
             if effect is CommandEffect.DONE:
@@ -198,21 +260,44 @@ class QuotaClaimer:
             demand.newer,
             "" if old is None else old.id,
             demand.proofs,
+            sequence=self._state.license.sequence if demand.terms or product else 0,
+            product=product,
         )
+        is_leveled = product is not None and bool(product.claim.group)
         if demand.terms is not None:
             if self._state.table.features[request.feature].recounts_terms:
+                if is_leveled:
+                    queue = self._grants.queue(request.feature)
+                    self._grants.end_set_aside(queue, request.count, self._grants.incarnation)
                 return CommandEffect.NONE  # The limits would be computed from incomplete counts.
             limits = self._codes.limits(request.feature, demand.terms, command.instead_of)
-            command = replace(command, terms=limits, sequence=self._state.license.sequence)
-        return await self._commit(command)
+            command = replace(command, terms=limits)
+        return await (self._join_group(command) if is_leveled else self._commit(command))
+
+    async def _join_group(self, command: TakeRight) -> CommandEffect | Problem:
+        """Commit a leveled claim. Its seats stay set aside until the outcome is known."""
+        grants, incarnation = self._grants, self._grants.incarnation
+        queue = grants.queue(command.feature)
+        self._send_releases()
+        joining = propose_seat_transfer(
+            self._context.proposer,
+            command,
+            lambda _: grants.end_set_aside(queue, command.count, incarnation),
+        )
+        return await self._await_effect(asyncio.shield(joining))
 
     async def _commit(
         self, command: TakeRight, *, is_batched: bool = False
     ) -> CommandEffect | Problem:
         submit = self._context.proposer.submit_batched if is_batched else self._submit
+        return await self._await_effect(submit(command))
+
+    async def _await_effect(
+        self, outcome: asyncio.Future[CommandOutcome]
+    ) -> CommandEffect | Problem:
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
-                return (await submit(command)).effect
+                return (await outcome).effect
         except (TimeoutError, ProposalError):
             return self._responses.failover_error(
                 DenialCode.NO_QUORUM,
@@ -289,7 +374,7 @@ class QuotaClaimer:
         id, rights = fields.id, self._state.rights
         if rights.held.get(id, _NO_CLAIM).keys or is_step_checkout(id):
             return None
-        demand = self._rules.quota_demand(fields.feature, fields.client_info)
+        demand = self._rules.quota_demand(fields.feature, fields.client_info, fields.product_name)
         if demand is None or not self.shares.shared_counters(demand):
             return None
         self.pin_claims([id])
@@ -325,11 +410,32 @@ class QuotaClaimer:
 
         `old` is a checkout that will end when this one is granted, so its seats count as available.
         """
+        if isinstance(request, PaidRequest) and (
+            denial := self._product_denial(request, demand, old)
+        ):
+            return denial
         freed = self.seats_freed_by(request, demand, old)
         rest = structs.replace(request, count=max(0, request.count - freed))
         if denial := self._predict_counter_denial(rest, demand):
             return (freed and self._predict_counter_denial(request, demand)) or denial
         return self._terms_denial(request, demand, old)
+
+    def _product_denial(
+        self, request: PaidRequest, demand: QuotaDemand, old: LedgerCheckout | None
+    ) -> Problem | None:
+        """Return a denial if a limit, the cap or the price table of a product has no room."""
+        if demand.product is None:
+            return None
+        old_id = old.id if old else ""
+        for quota in self._state.rights.iter_product_quotas(
+            request.feature, demand.product, old_id
+        ):
+            if quota.room >= request.product.seats:
+                continue
+            if quota.kind is ProductQuotaKind.LIMIT:
+                return self._build_limit_denial(request.asked, quota.key, quota.most)
+            return build_cap_denial(request.product, quota, self._rules.policy.number)
+        return None
 
     def _terms_denial(
         self, request: CheckoutRequest, demand: QuotaDemand, old: LedgerCheckout | None
@@ -379,7 +485,6 @@ class QuotaClaimer:
                 return denial
         if not full_key:
             return self._provable_seats_denial(request, demand)
-        used = rights.counts.get(full_key, 0)
         most = dict(demand.limits).get(full_key)
         policy = self._rules.policy
         if most is None:
@@ -400,7 +505,11 @@ class QuotaClaimer:
                 f"{'is' if kept == 1 else 'are'} reserved for others by policy {policy.number}"
             )
             return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
-        rule = policy.rule_for_quota_key(full_key)
+        return self._build_limit_denial(request, full_key, most)
+
+    def _build_limit_denial(self, request: CheckoutRequest, full_key: str, most: int) -> Problem:
+        rights, policy = self._state.rights, self._rules.policy
+        used, rule = rights.counts.get(full_key, 0), policy.rule_for_quota_key(full_key)
         who = "this group"
         if request.client and rule is None:
             by_host = full_key.startswith(f"{request.feature}/host ")
@@ -523,7 +632,8 @@ class QuotaClaimer:
         terms = tuple((each.id, *each.terms) for each in found if each.terms is not None)
         rekeyed = tuple(each.id for each in found if each.is_rekeyed)
         begun = self._state.rights.begun
-        return NoteRights(self._context.name, begun, checkouts, complete, terms, rekeyed)
+        products = {each.id: each.product for each in found if each.product is not None}
+        return NoteRights(self._context.name, begun, checkouts, complete, terms, rekeyed, products)
 
     def _backfill_claims(self) -> None:
         """Propose a batch of quota claims for checkouts that predate the policy or moved here."""
@@ -572,53 +682,83 @@ class QuotaClaimer:
     def _missing_claim_for_pool_held(self, id: str) -> _MissingClaim | None:
         """Return the quota claim for booked or offline seats that a new policy has not counted."""
         kept = self._state.kept.get(id)
-        if kept is None or not kept.count:
+        if kept is None or kept.written_off or not kept.requested_count:
             return None
         claim = self._state.rights.held.get(id, _NO_CLAIM)
-        demand = (
-            None if claim.keys else self._rules.quota_demand(kept.feature, ClientInfo(*kept.client))
-        )
         terms = self._codes.terms_to_backfill(kept.feature, claim, None)
-        if (keys := self._updated_keys(claim, ClientInfo(*kept.client))) is not None:
-            return _MissingClaim(id, kept.feature, kept.count, keys, terms, is_rekeyed=True)
-        if demand is None and terms is None:
-            return None
-        return _MissingClaim(id, kept.feature, kept.count, demand.keys if demand else (), terms)
+        missing = _MissingClaim(id, kept.feature, kept.count, (), terms)
+        return self._add_missing_keys(missing, claim, ClientInfo(*kept.client), kept.product)
 
     def _missing_claim_for_checkout(self, checkout: LedgerCheckout) -> _MissingClaim | None:
         """Return the quota claim that a checkout is missing, or None if it is missing none."""
-        share = self.shares.by_checkout.get(checkout.id)
+        id, feature, product = checkout.id, checkout.feature, checkout.product
+        share = self.shares.by_checkout.get(id)
         if share is not None and not share.is_closed:
             return None
-        if booked_seats_id(job_of_checkout(checkout.id), checkout.feature) in self._state.kept:
+        if (
+            booked_seats_id(job_of_checkout(id), requested_feature(feature, product))
+            in self._state.kept
+        ):
             return None  # This is a job step, and its booking is already counted.
-        claim = self._state.rights.held.get(checkout.id, _NO_CLAIM)
-        seats = self._state.table.features.get(checkout.feature)
-        demand = terms = None
-        if not (claim.keys and claim.terms) or self._rules.current.ldap_groups:
+        claim, seats = (
+            self._state.rights.held.get(id, _NO_CLAIM),
+            self._state.table.features.get(feature),
+        )
+        if (
+            product is not None
+            or not (claim.keys and claim.terms)
+            or self._rules.current.ldap_groups
+        ):
             fields = decode_trusted_token(checkout.token)
-            demand = (
-                None
-                if claim.keys
-                else self._rules.quota_demand(checkout.feature, fields.client_info)
+            terms = (
+                self._codes.terms_to_backfill(feature, claim, fields) if checkout.units else None
             )
-            terms = self._codes.terms_to_backfill(checkout.feature, claim, fields)
-            if (new := self._updated_keys(claim, fields.client_info)) is not None:
-                return _MissingClaim(
-                    checkout.id, checkout.feature, checkout.count, new, terms, is_rekeyed=True
-                )
+            missing = _MissingClaim(id, feature, checkout.count, (), terms)
+            if found := self._add_missing_keys(missing, claim, fields.client_info, product):
+                return found
         uncounted = seats is not None and seats.uncounted is not None and claim.version is None
         elsewhere = bool(claim.servers) and self._context.name not in claim.servers
-        if demand is None and terms is None and not uncounted and not elsewhere:
-            return None
-        keys = demand.keys if demand else ()
-        return _MissingClaim(checkout.id, checkout.feature, checkout.count, keys, terms)
+        return (
+            _MissingClaim(id, feature, checkout.count, (), None) if uncounted or elsewhere else None
+        )
 
-    def _updated_keys(self, claim: QuotaClaim, client: ClientInfo) -> tuple[str, ...] | None:
-        """Return the new keys of a claim whose user has joined or left an LDAP group, or None."""
-        if not (claim.keys and self._rules.current.ldap_groups) or self._rules.loading is not None:
+    def _add_missing_keys(
+        self, missing: _MissingClaim, claim: QuotaClaim, client: ClientInfo, product: Product | None
+    ) -> _MissingClaim | None:
+        """Add the counters that `claim` is missing. Return None if there is nothing to report."""
+        name = product.feature if product else ""
+        if (rekeyed := self._update_for_ldap(missing, claim, client, name)) is not None:
+            return rekeyed
+        demand = None if claim.keys else self._rules.quota_demand(missing.feature, client, name)
+        own = product and find_missing_product_claim(
+            missing.id, missing.feature, product, client, self._state, self._rules
+        )
+        if demand is None and own is None and missing.terms is None:
             return None
-        return self._rules.updated_quota_keys(claim.feature, client, claim.keys)
+        return missing._replace(keys=demand.keys if demand else (), product=own)
+
+    def _update_for_ldap(
+        self, missing: _MissingClaim, claim: QuotaClaim, client: ClientInfo, product: str
+    ) -> _MissingClaim | None:
+        """Return the new keys of a claim whose user has joined or left an LDAP group, or None."""
+        rules, own = self._rules, claim.product
+        if not (rules.current.ldap_groups and claim.all_keys) or rules.loading is not None:
+            return None
+        keys = (
+            rules.updated_quota_keys(claim.feature, client, claim.keys, product)
+            if claim.keys
+            else None
+        )
+        own_keys = (
+            rules.updated_product_keys(own.feature, client, own.keys) if own and own.keys else None
+        )
+        if keys is None and own_keys is None:
+            return None
+        return missing._replace(
+            keys=claim.keys if keys is None else keys,
+            is_rekeyed=True,
+            product=own if own is None or own_keys is None else replace(own, keys=own_keys),
+        )
 
     def _scan_for_stale_claims(self) -> None:
         """Scan the next batch of quota claims, and release those whose checkouts have ended."""
@@ -628,6 +768,8 @@ class QuotaClaimer:
         if not some:
             self._stale_claim_scan = iter(list(self._state.rights.held))
         self.release_stale_claims([id for id in some if id not in self.shares.by_id])
+        for id in some if self._state.rights.groups else ():
+            self._grants.update_leveled_units(id)  # A snapshot or a restart brings no events.
 
     def _is_claim_stale(self, id: str) -> bool:
         """Return whether this server holds a quota claim for a checkout that it no longer has."""
@@ -658,4 +800,11 @@ def _claim_satisfies_demand(claim: QuotaClaim, demand: QuotaDemand) -> bool:
     has_terms = demand.terms is None or bool(
         claim.terms if demand.proofs is None else claim.proved_terms
     )
-    return counted and versioned and has_terms and (claim.proved or demand.proofs is None)
+    is_proved = claim.proved or demand.proofs is None
+    return (
+        counted
+        and versioned
+        and has_terms
+        and is_proved
+        and satisfies_product_demand(claim, demand.product)
+    )

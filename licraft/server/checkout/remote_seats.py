@@ -29,6 +29,10 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire_request import AcquireAttempt, AcquiredCheckout
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
+from licraft.server.checkout.paid_request import (
+    product_name,
+    product_of,
+)
 from licraft.server.checkout.quota_claimer import COMMIT_TIMEOUT_S
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
@@ -69,6 +73,8 @@ class _JoinSharedSeatRequest(msgspec.Struct, tag="join", array_like=True):
     term: CheckoutTerm | None = None
     options: tuple[str, ...] = ()
     vendors: tuple[str, ...] | None = None
+    product: str = ""
+    """The product that the seats pay for. Such seats may linger, but are never shared."""
 
 
 class _SharedSeatResponse(msgspec.Struct, omit_defaults=True):
@@ -227,16 +233,18 @@ class RemoteSeatBroker:
         names = self._modes.sharing.sharing_attributes(request.feature, request.client)
         term = term or self._modes.time_limits.new_checkout_term(request.feature, request.client)
         details, wanted = request_details(request), filter_for_request(request)
+        product = product_of(request)
         return _JoinSharedSeatRequest(
             group,
             request.feature,
-            request.count,
+            0 if product is not None and product.is_leveled else request.count,
             client,
             details,
             names,
             term=term,
             options=wanted.options,
             vendors=wanted.vendors,
+            product=product_name(request),
         )
 
     # -- heartbeats -------------------------------------------------------------------------
@@ -288,7 +296,7 @@ class RemoteSeatBroker:
             details = build_details(join.details, join.term)
             return _SharedSeatResponse(shared=sharing.join(seat, join.client, details))
         lingering = self._modes.lingering.find_lingering_checkout(
-            feature, join.count, join.client, wanted
+            feature, join.count, join.client, wanted, join.product
         )
         if lingering is not None:
             return _SharedSeatResponse(

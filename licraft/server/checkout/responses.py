@@ -5,6 +5,7 @@ Other modules decide whether a request is granted or denied.
 
 from __future__ import annotations
 
+from datetime import date
 from typing import Final, cast
 
 import msgspec
@@ -16,11 +17,12 @@ from licraft.core.license import CodeStatus
 from licraft.core.license_expiry import UpcomingExpiry
 from licraft.core.license_terms import parse_terms
 from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
+from licraft.core.prices import Product
 from licraft.core.product_version import covers_version
 from licraft.core.server_priority_list import priority_list, priority_list_version
 from licraft.core.state import PoolState
 from licraft.replication.engine import EngineStatus
-from licraft.schema.checkouts import Authorization, HeartbeatAnswer, HeartbeatResult
+from licraft.schema.checkouts import Authorization, FeatureCount, HeartbeatAnswer, HeartbeatResult
 from licraft.schema.problems import Problem
 from licraft.schema.servers import ServerEntry, ServerList
 from licraft.server.checkout.denial_helpers import build_feature_denial
@@ -79,7 +81,8 @@ class ResponseBuilder:
             self._granted_at[1],
             self._servers,
         )
-        if a.feature in self._licenses.terms.by_version:
+        product = a.product
+        if product is None and a.feature in self._licenses.terms.by_version:
             response.version, response.options = self._licenses.terms_for_checkout(
                 booked_seats_id(job_of_checkout(a.id), a.feature)
                 if is_step_checkout(a.id)
@@ -89,7 +92,29 @@ class ResponseBuilder:
         soon = self._licenses.expiry.upcoming_expiry(a.feature)
         if soon is not None and self._expires_with(a, soon):
             response.expires, response.expires_in_days = str(soon.day), soon.days
+        if product is not None:
+            self._describe_product(response, a, product)
         return response
+
+    def _describe_product(
+        self, response: Authorization, a: LedgerCheckout, product: Product
+    ) -> None:
+        """Make a response show the product and its terms, and the units as its price."""
+        response.feature, response.count = product.feature, product.seats
+        response.paid = FeatureCount(a.feature, a.units)
+        price = self._licenses.terms.price_of(a.feature, product)
+        if price is None:
+            return
+        code = price.code
+        if code.version or price.options:
+            response.version, response.options = code.version, price.options
+        soon = self._licenses.expiry.upcoming_expiry(product.feature)
+        if (
+            soon is not None
+            and soon.day == code.expires
+            and str(soon.day) < (response.expires or "~")
+        ):
+            response.expires, response.expires_in_days = str(soon.day), soon.days
 
     def _expires_with(self, a: LedgerCheckout, soon: UpcomingExpiry) -> bool:
         """Return whether a checkout's seats are known to be among those that expire soon."""
@@ -159,7 +184,7 @@ class ResponseBuilder:
         """Build the denial of a request for `count` seats while `in_use` are used pool-wide."""
         if code is DenialCode.NO_SEATS:
             bound = (
-                _explain_borrowing_limit(seats, self._server, count)
+                explain_borrowing_limit(seats, self._server, count)
                 if in_use + count <= seats.deployed
                 else ""
             )
@@ -168,7 +193,8 @@ class ResponseBuilder:
                 in_use = max(in_use, seats.commuters, seats.deployed - count + 1)
             asked = f"{count} requested" if count > 1 else "none left"
             detail = f"{asked}, {in_use} of {seats.deployed} seats are in use"
-            detail += f", {seats.commuters} offline or booked" if seats.commuters else ""
+            away = seats.commuters - seats.leveled
+            detail += f", {away} offline or booked" if away else ""
             return build_feature_denial(
                 409,
                 code,
@@ -221,7 +247,8 @@ class ResponseBuilder:
 
     def unknown_feature_error(self, feature: str, state: PoolState) -> Problem:
         """Build the error for a request that names a feature that the pool does not have."""
-        known = ", ".join(sorted(state.table.features)[:20]) or "none: no license is installed"
+        names = state.table.features.keys() | self._licenses.terms.prices.keys()
+        known = ", ".join(sorted(names)[:20]) or "none: no license is installed"
         detail = f"no feature {feature!r} in this pool; it has {known}"
         cause = None if state.table.features else "no_license"
         return Problem(404, DenialCode.UNKNOWN_FEATURE, detail, field="feature", cause=cause)
@@ -263,7 +290,7 @@ class ResponseBuilder:
         return Problem(403, DenialCode.NOT_LICENSED, detail)
 
 
-def _explain_borrowing_limit(seats: FeatureSeats, server: str, count: int) -> str:
+def explain_borrowing_limit(seats: FeatureSeats, server: str, count: int) -> str:
     """Return a message suffix if borrowing settings keep free seats away from `server`."""
     here = seats.allocations.get(server, 0)
     cap = seats.borrowing_limits_at(server).cap
@@ -281,11 +308,16 @@ def _explain_borrowing_limit(seats: FeatureSeats, server: str, count: int) -> st
 
 def explain_license_status(seats: FeatureSeats) -> str:
     """Explain why the feature's license code grants no seats."""
-    match seats.status:
+    return explain_code_status(seats.status, seats.starts, seats.expires)
+
+
+def explain_code_status(status: CodeStatus, starts: date | None, expires: date | None) -> str:
+    """Explain why a license code with these dates is not valid."""
+    match status:
         case CodeStatus.EXPIRED:
-            return f"its license expired on {seats.expires}; ask the vendor for a new code"
+            return f"its license expired on {expires}; ask the vendor for a new code"
         case CodeStatus.NOT_STARTED:
-            return f"its license starts on {seats.starts}"
+            return f"its license starts on {starts}"
         case CodeStatus.OTHER_POOL:
             return "its license code is bound to another pool"
         case CodeStatus.BAD_SIGNATURE:
@@ -293,4 +325,4 @@ def explain_license_status(seats: FeatureSeats) -> str:
         case CodeStatus.REMOVED:
             return "it is no longer in the license file"
         case _:
-            return f"its license code is {seats.status}"
+            return f"its license code is {status}"

@@ -36,7 +36,11 @@ from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.rpc import Codec, Rpc, msgpack_codec
 from licraft.server.consensus.rpc_batcher import RpcBatcher
 from licraft.server.context import ServerContext
-from licraft.server.seats.checkout_ownership import find_client_checkout, is_same_request
+from licraft.server.seats.checkout_ownership import (
+    client_specific_id,
+    find_client_checkout,
+    is_same_request,
+)
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
 
@@ -169,6 +173,11 @@ class RetryResolver:
         id = part.id or ""
         if part.booking and self._steps.has_booking(part.booking, part.feature):
             id = self._steps.step_checkout_id(part.booking, id)
-        known = find_client_checkout(self._grants.ledger, id, client)
-        repeats = known is not None and is_same_request(known, part.feature, part.count, client)
+        ledger, features = self._grants.ledger, (part.feature, *(part.alternatives or ()))
+        known = find_client_checkout(ledger, id, client) or ledger.get(
+            client_specific_id(id, client)
+        )
+        repeats = known and any(
+            is_same_request(known, name, part.count, client) for name in features
+        )
         return known if repeats else None

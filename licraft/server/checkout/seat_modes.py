@@ -15,6 +15,9 @@ from licraft.core.pool_held_seats import is_step_checkout
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.events import LINGERING
 from licraft.server.checkout import idle_timeout, lingering, sharing, time_limits
+from licraft.server.checkout.paid_request import (
+    product_of,
+)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector
@@ -65,7 +68,7 @@ class SeatModes:
             self._policy_has_mode_rules = not _VERBS.isdisjoint(policy.rule_types)
             self._features_with_options = frozenset(
                 name for name, modes in terms.modes.items() if modes
-            )
+            ).union(terms.paid_modes)
         return not (
             self._policy_has_mode_rules
             or feature in self._features_with_options
@@ -81,7 +84,9 @@ class SeatModes:
             request.client,
             self.sharing.sharing_attributes(request.feature, request.client),
         )
-        lingers = client is not None and self.lingering.linger_group(request.feature, client)
+        lingers = client is not None and self.lingering.linger_group(
+            request.feature, client, product_of(request)
+        )
         return (*names.values(), *((client.user, client.host) if client and lingers else ()))
 
     def on_checkout_moved(self, event: CheckoutMoved) -> None:
@@ -89,7 +94,7 @@ class SeatModes:
 
         This lets requests at any server find and reuse its seats.
         """
-        is_here = event.server == self._server and event.count
+        is_here = event.server == self._server and event.has_moved
         checkout = (
             find_client_checkout(self._grants.ledger, event.id, event.client) if is_here else None
         )

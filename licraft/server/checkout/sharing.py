@@ -159,7 +159,11 @@ class SharedSeatManager:
         Pass `known=False` if clients that this server does not know about may already be using it.
         """
         names = self.sharing_attributes(checkout.feature, client)
-        if not names or (known and not self._code_allows_sharing(checkout)):
+        if (
+            not names
+            or checkout.product is not None
+            or (known and not self._code_allows_sharing(checkout))
+        ):
             return
         self._stop_tracking_checkout(
             checkout.id
@@ -270,7 +274,7 @@ class SharedSeatManager:
 
         Return "" if the client cannot use `checkout`.
         """
-        if is_same_request(checkout, fields.feature, fields.count, fields.client):
+        if is_same_request(checkout, *fields.requested, fields.client):
             return checkout.token
         if not self._is_sharer_token(checkout, fields):
             return ""
@@ -281,7 +285,7 @@ class SharedSeatManager:
 
     def token_matches_checkout(self, checkout: LedgerCheckout, fields: TokenFields) -> bool:
         """Return whether the token is for this checkout, not for another with the same id."""
-        same = is_same_request(checkout, fields.feature, fields.count, fields.client)
+        same = is_same_request(checkout, *fields.requested, fields.client)
         return same or self._is_sharer_token(checkout, fields)
 
     def may_have_other_clients(self, id: str) -> bool:
@@ -294,7 +298,8 @@ class SharedSeatManager:
 
         Return whether other clients may still be using it.
         """
-        if checkout.id not in self.sharers and not self.is_shareable(checkout.feature):
+        is_shareable = checkout.product is None and self.is_shareable(checkout.feature)
+        if checkout.id not in self.sharers and not is_shareable:
             return False
         self.refresh_sharing(checkout)
         sharers = self.sharers.setdefault(checkout.id, _Sharers(all_known=False))
@@ -448,6 +453,8 @@ class SharedSeatManager:
     def _is_sharer_token(self, checkout: LedgerCheckout, fields: TokenFields) -> bool:
         """Return whether the token's attributes show that its client shares the checkout."""
         if checkout.feature != fields.feature or not self.is_shareable(checkout.feature):
+            return False
+        if checkout.product is not None or fields.product is not None:
             return False
         kinds = [
             kind

@@ -71,7 +71,11 @@ class CheckoutTerminator:
         find, covers = self._grants.ledger.find_by_token, self._modes.time_limits.has_rule_for
         for index, token in enumerate(tokens):
             checkout = find(token)
-            if checkout is None or self._may_be_released or covers(checkout.feature):
+            if (
+                checkout is None
+                or self._may_be_released
+                or covers(checkout.feature, checkout.product)
+            ):
                 results[index] = self._end_checkout_if_due(token, results[index])
 
     def _end_checkout_if_due(self, sent: str, result: HeartbeatResult) -> HeartbeatResult:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.pool_held_seats import is_step_checkout
+from licraft.core.prices import Product
 from licraft.schema.checkouts import AskNote, ClientInfo
 from licraft.schema.problems import TIME_LIMIT
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -57,14 +58,16 @@ class TimeLimitTracker:
         self._policy = rules.current
         self._rules_for_feature = self._policy.index_by_feature(VERB).groups_for
 
-    def new_checkout_term(self, feature: str, client: ClientInfo | None) -> CheckoutTerm | None:
+    def new_checkout_term(
+        self, feature: str, client: ClientInfo | None, product: Product | None = None
+    ) -> CheckoutTerm | None:
         """Return the start time and time limit for a checkout that starts now.
 
         Return None if no `max_time` rule covers the feature.
         """
         return (
-            self._term_from_policy(feature, client, self._clock.wall())
-            if self.has_rule_for(feature)
+            self._term_from_policy(feature, product, client, self._clock.wall())
+            if self.has_rule_for(feature, product)
             else None
         )
 
@@ -73,7 +76,7 @@ class TimeLimitTracker:
 
         A limit does not apply if it is stricter than what the client was told at checkout.
         """
-        if fields.term is None or not self.has_rule_for(fields.feature):
+        if fields.term is None or not self.has_rule_for(fields.feature, fields.product):
             return None
         term = self._current_checkout_term(fields, fields.term.since_s)
         is_binding = _was_limit_announced(term, fields.term)
@@ -83,7 +86,7 @@ class TimeLimitTracker:
         """Return how many seconds a newly granted checkout may last, or None if unlimited."""
         return (
             self.seconds_left(decode_trusted_token(checkout.token))
-            if self.has_rule_for(checkout.feature)
+            if self.has_rule_for(checkout.feature, checkout.product)
             else None
         )
 
@@ -98,7 +101,9 @@ class TimeLimitTracker:
 
     def check_at_heartbeat(self, checkout: LedgerCheckout, token: str) -> TimeLeft | None:
         """Return the client's remaining time and any due warning, or None if it has no limit."""
-        if not self.has_rule_for(checkout.feature) or is_step_checkout(checkout.id):
+        if not self.has_rule_for(checkout.feature, checkout.product) or is_step_checkout(
+            checkout.id
+        ):
             return None
         fields, now = decode_trusted_token(token), self._clock.wall()
         term = self._current_checkout_term(
@@ -135,12 +140,15 @@ class TimeLimitTracker:
             over_s = self._clock.wall() - 2 * self._replicated.state.longest_ttl_s
             self._warned = {key: it for key, it in self._warned.items() if it.ends_s > over_s}
 
-    def has_rule_for(self, feature: str) -> bool:
-        """Return whether any `max_time` rule applies to the feature."""
+    def has_rule_for(self, feature: str, product: Product | None) -> bool:
+        """Return whether any `max_time` rule applies to the feature or to its product."""
         if self._policy is not self._rules.current:
             self._policy = self._rules.current
             self._rules_for_feature = self._policy.index_by_feature(VERB).groups_for
-        return bool(self._rules_for_feature(feature))
+        return bool(
+            self._rules_for_feature(feature)
+            or (product and self._rules_for_feature(product.feature))
+        )
 
     def _current_checkout_term(self, fields: TokenFields, since_s: float) -> CheckoutTerm:
         """Return a checkout's start time and time limit under the current policy.
@@ -149,13 +157,15 @@ class TimeLimitTracker:
         """
         if fields.term is not None and fields.term.policy == self._rules.current.number:
             return fields.term
-        return self._term_from_policy(fields.feature, fields.client_info, since_s)
+        return self._term_from_policy(fields.feature, fields.product, fields.client_info, since_s)
 
     def _term_from_policy(
-        self, feature: str, client: ClientInfo | None, since_s: float
+        self, feature: str, product: Product | None, client: ClientInfo | None, since_s: float
     ) -> CheckoutTerm:
         rule, number = (
-            self._rules.find_rule(VERB, feature, client, since_s),
+            self._rules.find_rule(
+                VERB, feature, client, since_s, product.feature if product else ""
+            ),
             self._rules.current.number,
         )
         return (

@@ -7,6 +7,7 @@ against the current license, policy and quota counters.
 from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
+from dataclasses import replace
 
 from msgspec import structs
 
@@ -18,13 +19,23 @@ from licraft.server.checkout.acquire_request import AcquireAttempt, DeniedReques
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.paid_request import (
+    PaidRequest,
+    original_request,
+    product_name,
+    product_of,
+)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_check import QuotaChecker, QuotaCheckResult
+from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import filter_for_request
-from licraft.server.seats.checkout_ownership import has_own_client_id
+from licraft.server.seats.checkout_ownership import (
+    client_specific_id,
+    has_own_client_id,
+)
 from licraft.server.seats.grants import MAX_CHECKOUTS, GrantManager
 from licraft.server.seats.quota_waiters import LOCAL_PREFIX
 from licraft.server.seats.reusable_seat_offers import SeatOffer
@@ -52,7 +63,9 @@ class WaitEvaluator:
         rules: PolicyEvaluator,
         steps: JobStepManager,
         modes: SeatModes,
+        claimer: QuotaClaimer,
     ) -> None:
+        self._claimer = claimer
         self._context = context
         self._grants = grants
         self._admission = admission
@@ -76,12 +89,14 @@ class WaitEvaluator:
         request, denial = plans
         if not denial.opens:
             return None
-        feature, priority = (
-            request.feature,
-            self._rules.queue_priority(request.feature, request.client),
-        )
+        blocker = original_request(request).feature, "closed"
         return WaitCondition(
-            feature, request.count, priority, WaitReason.HOURS, (feature, "closed")
+            request.feature,
+            request.count,
+            self._priority(request),
+            WaitReason.HOURS,
+            blocker,
+            product=product_of(request),
         )
 
     # -- grant plans --------------------------------------------------------------------------
@@ -95,39 +110,52 @@ class WaitEvaluator:
             return acquire_request.parts[0], self._admission.build_denial(
                 DenialCode.OVERLOADED, acquire_request.parts[0]
             )
-        found = []
+        found: GrantPlans = []
+        needed: dict[str, int] = {}
+        client, options = acquire_request.client, acquire_request.options
         for part in acquire_request.parts:
             request = self._assign_checkout_id(part, attempt)
-            id = request.id or ""
-            plan = self._admission.admit(
-                request, acquire_request.client, id, acquire_request.options, claim_id=id
-            )
+            if request.booking or isinstance(request, PaidRequest):
+                earlier = [each for each, _ in found]
+                priced = self._admission.update_price(request, client, options, earlier)
+                if isinstance(priced, Problem):
+                    return request, priced
+                request = priced
+            id, feature = request.id or "", request.feature
+            plan = self._admission.admit(request, client, id, options, claim_id=id)
             if isinstance(plan, Problem):
                 return request, plan
-            if request.feature in attempt.remote_shares:
+            if original_request(request).feature in attempt.remote_shares:
                 plan = GrantPlan(GrantKind.TRY_OFFERS)
             elif offers := self._untried_offers(attempt, plan):
                 plan = GrantPlan(GrantKind.TRY_OFFERS, offers=offers)
-            elif plan.needs_seats and request.count > self._seats_in_service(request.feature):
-                return request, self._admission.build_denial(DenialCode.NO_SEATS, request)
+            elif plan.needs_seats:
+                if feature in needed:  # Several products are paid with it.
+                    claiming = (r.count for r, way in found if r.feature == feature and way.demand)
+                    plan = replace(plan, freed=plan.freed - sum(claiming))
+                total = needed[feature] = needed.get(feature, 0) + request.count
+                if total > self._context.state.table.features[feature].deployed:
+                    whole = structs.replace(request, count=total)
+                    return whole, self._admission.build_denial(DenialCode.NO_SEATS, whole)
             found.append((request, plan))
         return found
-
-    def _seats_in_service(self, feature: str) -> int:
-        return self._context.state.table.features[feature].deployed
 
     def _assign_checkout_id(
         self, request: CheckoutRequest, attempt: AcquireAttempt
     ) -> CheckoutRequest:
         """Return the request with the id that its checkout would get if it were granted now."""
-        id, job, feature = request.id or "", request.booking, request.feature
-        client = attempt.acquire_request.client
-        if feature in attempt.booked_ids:
-            return structs.replace(request, id=attempt.booked_ids[feature])
-        if job and self._steps.has_booking(job, feature):
+        id, job, asked = request.id or "", request.booking, original_request(request)
+        client, ledger = attempt.acquire_request.client, self._grants.ledger
+        if asked.feature in attempt.booked_ids:
+            return structs.replace(request, id=attempt.booked_ids[asked.feature])
+        if job and self._steps.has_booking(job, asked.feature):
             id = self._steps.step_checkout_id(job, id)
+        elif asked is not request:
+            # Unlike other claims, that for a product cannot be shared with another server.
+            while self._claimer.is_claimed_elsewhere(id) and ledger.get(id) is None:
+                id = client_specific_id(id, client)
         if not has_own_client_id(client):
-            id = self._grants.choose_checkout_id(id, feature, request.count, client)
+            id = self._grants.choose_checkout_id(id, asked.feature, asked.count, client)
         return request if id == request.id else structs.replace(request, id=id)
 
     def _untried_offers(self, attempt: AcquireAttempt, plan: GrantPlan) -> tuple[SeatOffer, ...]:
@@ -156,7 +184,7 @@ class WaitEvaluator:
             )
             if quota_check.blocker is not None:
                 return self._build_wait_condition(attempt, plans, request, quota_check)
-        needed = [request for request, way in plans if way.needs_seats]
+        needed = list_needed_seats(plans)
         if not needed:
             return None
         # Stay in the queue that is already collecting seats for this request while it is short of
@@ -195,11 +223,19 @@ class WaitEvaluator:
 
     def queue_order(self, waiter: Waiter, request: CheckoutRequest) -> QueueOrder:
         """Return the request's sort key in its feature's queue."""
-        priority = self._rules.queue_priority(request.feature, request.client)
-        return self._grants.waiting.sort_key_for(waiter, priority)
+        return self._grants.waiting.sort_key_for(waiter, self._priority(request))
+
+    def _priority(self, request: CheckoutRequest) -> int:
+        return self._rules.queue_priority(request.feature, request.client, product_name(request))
 
     def _may_overtake_in_queue(self, request: CheckoutRequest) -> bool:
-        return self._rules.may_overtake_in_queue(request.feature, request.count, request.client)
+        asked = original_request(request)
+        return self._rules.may_overtake_in_queue(
+            request.feature, request.count, request.client
+        ) or (
+            asked is not request
+            and self._rules.may_overtake_in_queue(asked.feature, asked.count, asked.client)
+        )
 
     def _build_wait_condition(
         self,
@@ -214,7 +250,7 @@ class WaitEvaluator:
             ahead = self._grants.waiting.quota_waiters.seats_ahead(
                 kind, self.queue_order(attempt.waiter, request)
             )
-            if ahead >= _MAX_ACTIVE_IDENTICAL * max(each.count for each, _ in plans):
+            if ahead >= _MAX_ACTIVE_IDENTICAL * max(1, *(each.count for each, _ in plans)):
                 quota_check = QuotaCheckResult((kind,), kind, quota_check.reason)
             else:
                 quota_check = QuotaCheckResult(
@@ -223,12 +259,14 @@ class WaitEvaluator:
         return WaitCondition(
             request.feature,
             request.count,
-            self._rules.queue_priority(request.feature, request.client),
+            self._priority(request),
             quota_check.reason,
             quota_check.blocker,
             quota_check.quotas if attempt.acquire_request.wait_s else (),
-            self._sharing_and_linger_groups(plans),
+            self._sharing_and_linger_groups(plans) + _level_groups(plans),
             self._may_overtake_in_queue(request),
+            product_of(request),
+            request.member.group if isinstance(request, PaidRequest) and request.member else "",
         )
 
     def _sharing_and_linger_groups(
@@ -255,6 +293,25 @@ class WaitEvaluator:
         )
 
 
+def list_needed_seats(plans: GrantPlans) -> list[CheckoutRequest]:
+    """Return one request per feature for all the unused seats of it that `plans` need."""
+    needed: dict[str, CheckoutRequest] = {}
+    for request, plan in plans:
+        if plan.needs_seats:
+            other = needed.get(request.feature)
+            needed[request.feature] = (
+                structs.replace(request, count=other.count + request.count) if other else request
+            )
+    return list(needed.values())
+
+
+def _level_groups(plans: GrantPlans) -> tuple[tuple[str, Hashable], ...]:
+    """Return the groups whose changes alter what a request costs, as for shared seats."""
+    products = tuple(product_of(request) for request, _ in plans)
+    members = (request.member for request, _ in plans if isinstance(request, PaidRequest))
+    return tuple({member.group: products for member in members if member}.items())
+
+
 def _equivalence_key(request: CheckoutRequest, plan: GrantPlan) -> tuple[object, ...]:
     """Return a key that is equal for requests that are served or blocked in the same way."""
     demand = plan.demand
@@ -264,6 +321,7 @@ def _equivalence_key(request: CheckoutRequest, plan: GrantPlan) -> tuple[object,
         demand.version,
         demand.proofs,
         demand.terms and demand.terms.name,
+        demand.product,
     )
     return request.feature, request.count, request.booking, plan.needs_seats, quotas
 
@@ -277,5 +335,6 @@ def _has_several_quotas(plan: GrantPlan) -> bool:
         demand.version is not None,
         demand.proofs is not None,
         demand.terms is not None,
+        demand.product is not None,
     )
     return len(demand.limits) + sum(others) > 1

@@ -15,9 +15,12 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import Any
+
+from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, EventList, PoolEvent
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import with_public_id
@@ -60,6 +63,8 @@ class _PendingRefusal:
     event: PoolEvent
     waited_s: float
     """How long the request had waited when it was first refused."""
+    paid: FeatureCount | None = None
+    """The units that a request for a product needed."""
     times: int = 1
     """The number of denials that this entry represents."""
 
@@ -102,10 +107,13 @@ class DenialTracker:
         self._waits = WaitTimeTracker(events, clock)
         events.listeners.append(self._update_denials_from_event)
 
-    def record_refusal(self, request: CheckoutRequest, problem: Problem) -> None:
+    def record_refusal(
+        self, request: CheckoutRequest, problem: Problem, paid: FeatureCount | None = None
+    ) -> None:
         """Record that this server refused a checkout request.
 
         This does not count as a denial yet, because another server may still grant the request.
+        `paid` gives the units that it needed, if it is for a product.
         """
         client = with_public_id(request.client) if request.client else None
         asker = _request_key(client, request)
@@ -117,17 +125,17 @@ class DenialTracker:
         before = self._pending.get(asker)
         if before is not None:
             before.problem, before.request, before.last_s = problem, request, now
+            before.paid = paid
         elif len(self._pending) < _MAX_OPEN:
             told = self._events.emit(
                 EventKind.REFUSED,
                 problem.detail,
-                feature=request.feature,
-                count=request.count,
                 client=client,
                 reason=problem.code,
                 seconds=waited_s,
+                **_describe_seats(request, paid),
             )
-            self._pending[asker] = _PendingRefusal(problem, request, now, now, told, waited_s)
+            self._pending[asker] = _PendingRefusal(problem, request, now, now, told, waited_s, paid)
 
     def record_wait(self, request: CheckoutRequest) -> float:
         """Record that a request is waiting, and return how long it has already waited.
@@ -181,7 +189,7 @@ class DenialTracker:
         request, problem = refusal.request, refusal.problem
         # Anyone can request arbitrary feature names, so unknown features share one counter.
         named = "" if problem.code == DenialCode.UNKNOWN_FEATURE else request.feature
-        self.counts[named, problem.code] += 1
+        self.counts[refusal.paid.feature if refusal.paid else named, problem.code] += 1
         for_seats = problem.code in _SHORTAGE_CODES
         if self._individual_counts[for_seats] < (FOR_SEATS if for_seats else OTHERS):
             self._individual_counts[for_seats] += 1
@@ -197,14 +205,13 @@ class DenialTracker:
         self._events.emit(
             EventKind.DENIED,
             problem.detail if times == 1 else f"{times} requests, such as: {problem.detail}",
-            feature=request.feature,
-            count=request.count,
             client=refusal.event.client if times == 1 else None,
             reason=problem.code,
-            help=self._help(request, problem),
+            help=self._help(_as_units(request, refusal.paid), problem),
             seconds=refusal.waited_s + refusal.last_s - refusal.first_s,
             times=times,
             summary=(problem.summary or "") if times == 1 else "",
+            **_describe_seats(request, refusal.paid),
         )
 
     def _update_denials_from_event(self, told: StoredEvent) -> None:
@@ -219,7 +226,7 @@ class DenialTracker:
         if event.kind is EventKind.DENIED:
             self.recent.append(event)
         elif self._pending and event.kind in (EventKind.GRANTED, EventKind.REFUSED):
-            asker = _request_key(event.client, event)
+            asker = _request_key(event.client, event.product or event)
             refusal = self._pending.get(asker)
             if refusal is None:
                 return
@@ -231,9 +238,21 @@ class DenialTracker:
                 del self._pending[asker]
 
 
-def _request_key(client: ClientInfo | None, request: CheckoutRequest | PoolEvent) -> _RequestKey:
+def _request_key(
+    client: ClientInfo | None, request: CheckoutRequest | PoolEvent | FeatureCount
+) -> _RequestKey:
     who = client or ClientInfo()
     return who.id, who.user, who.host, who.pid, request.feature, request.count
+
+
+def _as_units(request: CheckoutRequest, paid: FeatureCount | None) -> CheckoutRequest:
+    return structs.replace(request, feature=paid.feature, count=paid.count) if paid else request
+
+
+def _describe_seats(request: CheckoutRequest, paid: FeatureCount | None) -> dict[str, Any]:
+    """Return the fields of an event that say what a request needed."""
+    seats, product = paid or request, paid and FeatureCount(request.feature, request.count)
+    return {"feature": seats.feature, "count": seats.count, "product": product}
 
 
 def _event_sort_key(event: PoolEvent) -> tuple[str, str]:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterator
+from copy import copy
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any
@@ -18,9 +19,10 @@ from typing import Any
 import msgspec
 
 from licraft.core.ledger import LedgerCheckout
+from licraft.core.prices import Product
 from licraft.core.rules.membership import MAX_SERVERS
 from licraft.schema.audit import AuditChange
-from licraft.schema.checkouts import ClientInfo
+from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent, SeatChange
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.consensus.background_tasks import IntervalTimer
@@ -70,7 +72,7 @@ class EventStream:
         self._clock = clock
         self._start = int(clock.wall())
         self._second = (0, "")
-        self._emitted_count = 0
+        self._emitted_count = self._repricings = 0
         self.backlog: dict[str, LedgerCheckout | _BacklogEntry] = {}
         """Checkout changes that are not yet events, in order.
 
@@ -114,6 +116,20 @@ class EventStream:
             kind, now, checkout, now - checkout.granted_at_s
         )
 
+    def record_repricing(self, checkout: LedgerCheckout, units: int) -> None:
+        """Set a leveled checkout's part of its group's charge, and queue the event for that."""
+        id = checkout.id
+        # A grant that is not an event yet must still show the earlier part.
+        if self.backlog.get(id) is checkout:
+            self.backlog[id] = copy(checkout)
+        elif isinstance(noted := self.backlog.get("+" + id), _BacklogEntry):
+            noted.checkout = copy(noted.checkout)
+        checkout.leveled_units = units
+        self._repricings += 1
+        self.backlog[f"={self._repricings}"] = _BacklogEntry(
+            EventKind.REPRICED, self._clock.wall(), copy(checkout), 0.0
+        )
+
     def set_end_reason(self, id: str, reason: str) -> None:
         """Record why a checkout has just ended, in its event that has not been emitted yet."""
         if isinstance(noted := self.backlog.get("-" + id), _BacklogEntry):
@@ -138,11 +154,12 @@ class EventStream:
         asker: str = "",
         summary: str = "",
         change: AuditChange | None = None,
+        product: FeatureCount | None = None,
     ) -> PoolEvent:
         """Create an event that originates on this server, and add it to the stream immediately."""
         now = self._clock.wall()
         about = feature, count, checkout, client, reason, help, other
-        more = place, times, licensed, asker, summary, change
+        more = place, times, licensed, asker, summary, change, product
         return self._create_event(kind, now, text, *about, _round_duration(seconds), *more)
 
     def tick(self) -> None:
@@ -171,21 +188,23 @@ class EventStream:
             checkout = noted.checkout
             about = (
                 checkout.feature,
-                checkout.count,
+                checkout.units,
                 checkout.id,
                 public_client_info(checkout.client),
             )
             more = noted.reason, "", "", _round_duration(noted.seconds)
-            self._create_event(noted.kind, noted.at_s, "", *about, *more)
+            self._create_event(
+                noted.kind, noted.at_s, "", *about, *more, product=product_view(checkout.product)
+            )
         if not oldest:
             oldest.clear()  # Shrink the table, or Python would keep scanning its deleted slots.
             if self._older_backlog:
                 self._older_backlog.popleft()
 
-    def _create_event(self, kind: EventKind, at_s: float, *rest: Any) -> PoolEvent:
+    def _create_event(self, kind: EventKind, at_s: float, *rest: Any, **named: Any) -> PoolEvent:
         self._emitted_count += 1
         id = f"{self.server}.{self._start}.{self._emitted_count}"
-        event = PoolEvent(id, self._format_timestamp(at_s), kind, self.server, *rest)
+        event = PoolEvent(id, self._format_timestamp(at_s), kind, self.server, *rest, **named)
         self.append(event, _encode(event))
         return event
 
@@ -265,6 +284,11 @@ class StreamCursor:
         elsewhere = {name: f"{name}.{start}.{made}" for name, (start, made) in self._last.items()}
         last = self._events.latest | elsewhere
         return "".join(f"{id}," for id in list(last.values())[-MAX_SERVERS:]) or ","
+
+
+def product_view(product: Product | None) -> FeatureCount | None:
+    """Return a checkout's product as listings and events show it."""
+    return None if product is None else FeatureCount(product.feature, product.seats)
 
 
 def _parse_event_id(id: str) -> tuple[int, int]:

@@ -86,7 +86,8 @@ class WaitTimeTracker:
         event = told.event
         if event.client is None or not event.client.id:
             return
-        wish = event.client.id, event.feature, event.count
+        asked = event.product or event
+        wish = event.client.id, asked.feature, asked.count
         if event.kind is EventKind.WAITING:
             self._record_request(wish, self._monotonic_time_s(event), event.seconds)
         elif event.kind is EventKind.REFUSED:

@@ -253,7 +253,14 @@ class CodeSelector:
 
     def restrict_to_booking(self, id: str, feature: str, demand: TermsDemand) -> TermsDemand:
         """Limit a job step to the options of those booked seats that no other step has proved."""
-        state, booking = self._replicated.state, booked_seats_id(job_of_checkout(id), feature)
+        state, job = self._replicated.state, job_of_checkout(id)
+        # The booking may know the seats by the name of a product.
+        parts = (
+            booked_seats_id(job, name)
+            for name in (state.bookings[job].features if job in state.bookings else ())
+        )
+        lending = (part for part in parts if part in state.kept and id in state.kept[part].lent)
+        booking = next(lending, booked_seats_id(job, feature))
         claim, kept = state.rights.held.get(booking), state.kept.get(booking)
         if claim is None or kept is None or not claim.terms:
             return replace(demand, licensed=())

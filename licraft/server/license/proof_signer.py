@@ -22,6 +22,7 @@ from licraft.licensing.keys import VendorPublicKey
 from licraft.schema.license_proofs import Proof, ProvedSeats, encode_signed_message, proof_version
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
+from licraft.server.license.prices import LicensedPrice, merge_price_codes
 from licraft.server.license.terms import COUNTING_MIN_VERSION, CodeGroup, group_codes
 from licraft.util.memoization import memoize_by
 
@@ -76,6 +77,10 @@ class ProofSigner:
         self._provable_cache = memoize_by(
             dict[tuple[str, tuple[str, ...]], ProvableSeats], key=self._cache_dependencies
         )
+        self._price_cache = memoize_by(
+            dict[tuple[str, tuple[str, ...]], tuple[LicensedPrice, ...]],
+            key=self._cache_dependencies,
+        )
         self.partly_provable_features = memoize_by(
             self._find_partly_provable_features, key=self._cache_dependencies
         )
@@ -113,6 +118,21 @@ class ProofSigner:
             if len(known) > _MAX_CACHE_ENTRIES:
                 known.clear()
             found = known[feature, vendors] = self._compute_provable_seats(feature, vendors)
+        return found
+
+    def provable_prices(self, product: str, vendors: tuple[str, ...]) -> tuple[LicensedPrice, ...]:
+        """Return the prices of a product that a client's vendors have bound to this pool's key."""
+        known = self._price_cache()
+        found = known.get((product, vendors))
+        if found is None:
+            if len(known) > _MAX_CACHE_ENTRIES:
+                known.clear()
+            codes = [
+                c for c in self._context.state.license.codes if c.feature == product and c.price
+            ]
+            found = known[product, vendors] = merge_price_codes(
+                self._find_proving_codes(codes, vendors)
+            )
         return found
 
     def _cache_dependencies(self) -> tuple[object, ...]:
@@ -160,16 +180,32 @@ class ProofSigner:
         return PartlyProvableFeature(feature, seats, unbound) if unbound or len(seats) > 1 else None
 
     def _compute_provable_seats(self, feature: str, vendors: tuple[str, ...]) -> ProvableSeats:
-        """Count the seats in the license codes that were signed by the keys in `vendors`.
+        """Count the seats in the license codes that were signed by the keys in `vendors`."""
+        state = self._context.state
+        codes = [code for code in state.license.codes if code.feature == feature and not code.price]
+        proving = self._find_proving_codes(codes, vendors)
+        seats = _total_seats(proving)
+        valid = _valid_license_codes(_evaluate_codes_in_isolation(state, codes))
+        beside = max(0, _total_seats(valid) - seats)
+        other_seats = beside if state.version >= _COUNTING_MIN_VERSION else 0
+        groups = group_codes(proving)
+        terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
+        return ProvableSeats(
+            groups, seats, other_seats, terms_differ or bool(seats and other_seats)
+        )
+
+    def _find_proving_codes(
+        self, codes: list[LicenseCode], vendors: tuple[str, ...]
+    ) -> list[LicenseCode]:
+        """Return the valid ones of `codes` that the keys in `vendors` have bound to this pool.
 
         When a vendor rotates its signing key, its new codes supersede the old ones. The old codes
         still count here, so that clients that know only the old key can still get license proofs.
         """
         state, keys = self._context.state, self._vendor_keys()
-        codes = [code for code in state.license.codes if code.feature == feature]
         signers = {code.code: vendor_of(code, keys) for code in codes}
-        statuses = _evaluate_codes_in_isolation(state, codes)
         if not vendors:
+            statuses = _evaluate_codes_in_isolation(state, codes)
             bound = [pair for pair in statuses if pair[0].pool_key == state.pool_key]
             likely = _guess_vendor_keys(bound, signers)
             place = (
@@ -183,15 +219,7 @@ class ProofSigner:
                 state, [code for code in codes if signers[code.code] in vendors]
             )
         )
-        proving = [code for code in own if code.pool_key == state.pool_key]
-        seats = _total_seats(proving)
-        beside = max(0, _total_seats(_valid_license_codes(statuses)) - seats)
-        other_seats = beside if state.version >= _COUNTING_MIN_VERSION else 0
-        groups = group_codes(proving)
-        terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
-        return ProvableSeats(
-            groups, seats, other_seats, terms_differ or bool(seats and other_seats)
-        )
+        return [code for code in own if code.pool_key == state.pool_key]
 
 
 _Statuses = list[tuple[LicenseCode, CodeStatus]]

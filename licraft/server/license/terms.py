@@ -10,8 +10,10 @@ from typing import Any
 
 from licraft.core.license import CodeStatus, LicenseCode, license_code_statuses
 from licraft.core.license_terms import SeatTerms, parse_terms, terms_of_code
+from licraft.core.prices import Product
 from licraft.core.product_version import count_too_old_versions, version_coverage_sort_key
 from licraft.core.state import PoolState
+from licraft.server.license.prices import LicensedPrice, merge_price_codes
 from licraft.util.value_parsing import parse_duration
 
 COUNTING_MIN_VERSION = 4
@@ -81,7 +83,15 @@ class LicensedTerms:
         self._in_force: dict[str, list[LicenseCode]] = {}
         """The valid and the superseded codes of each feature."""
         with_options: dict[str, list[tuple[LicenseCode, CodeStatus]]] = {}
+        self.price_statuses: dict[str, tuple[LicenseCode, CodeStatus]] = {}
+        """The last price code of each product, whether valid or not."""
+        priced: dict[str, list[LicenseCode]] = {}
         for code, status in zip(state.license.codes, statuses, strict=True):
+            if code.price is not None:
+                self.price_statuses[code.feature] = code, status
+                if status is CodeStatus.VALID:
+                    priced.setdefault(code.feature, []).append(code)
+                continue
             if status is CodeStatus.VALID:
                 self._valid.setdefault(code.feature, []).append(code)
             if status in (CodeStatus.VALID, CodeStatus.SUPERSEDED):
@@ -104,6 +114,45 @@ class LicensedTerms:
             > 1
         )
         """The features whose seats have different options, depending on their code."""
+        self.prices = {
+            product: tuple(sorted(codes, key=lambda code: code.price.order if code.price else 0))
+            for product, codes in priced.items()
+        }
+        """The valid price codes of each product, by their `order`."""
+        self._licensed_prices: dict[str, tuple[LicensedPrice, ...]] = {}
+        self.products: dict[str, list[str]] = {}
+        """The products that each counted feature pays for."""
+        self.paid_modes: set[str] = set()
+        """The counted features that pay for a product whose seats linger."""
+        for product, codes in self.prices.items():
+            for feature in {code.price.paid_with for code in codes if code.price}:
+                self.products.setdefault(feature, []).append(product)
+                if any(LINGER in code.program_options for code in codes):
+                    self.paid_modes.add(feature)
+
+    def licensed_prices(self, product: str) -> tuple[LicensedPrice, ...]:
+        """Return the ways to pay for a product, in the order in which they are tried."""
+        found = self._licensed_prices.get(product)
+        if found is None and product in self.prices:
+            found = self._licensed_prices[product] = merge_price_codes(self.prices[product])
+        return found or ()
+
+    def price_of(self, feature: str, product: Product) -> LicensedPrice | None:
+        """Return the price of a checkout that pays with `feature`, or the one that succeeds it."""
+        found = None
+        for each in self.licensed_prices(product.feature):
+            if each.key == product.terms:
+                return each
+            if found is None and each.price.paid_with == feature:
+                found = each
+        return found
+
+    def options_of(self, feature: str, key: str, product: Product | None) -> dict[str, str]:
+        """Return the options of a checkout: those of its price code, if it is for a product."""
+        if product is None:
+            return self.options_under(feature, key)
+        price = self.price_of(feature, product)
+        return {} if price is None else price.options
 
     def groups(self, feature: str) -> dict[str, CodeGroup]:
         """Return the feature's valid codes, grouped by their terms."""

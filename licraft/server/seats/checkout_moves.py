@@ -169,6 +169,7 @@ class CheckoutMover:
             issuer,
             down_index,
             self._server,
+            fields.product,
         )
         afterward = self.before_adoption(fields)
         if self._count_toward_burst():
@@ -208,6 +209,7 @@ class CheckoutMover:
             event.server_incarnation,
             revoked=over and not self._grants.has_moved_away(event.id),
             since_s=given.granted_at_s if given else 0.0,
+            product=given.product if given else None,
         )
         ids = [given.id] if given else []
         transfer_checkouts(self._grants, self._proposer, ids, command, ends=False)
@@ -224,17 +226,17 @@ class CheckoutMover:
         grants = self._grants
         if event.server == self._server:
             claim = self._pending_handovers.get(event.id)
-            if not event.count and claim is not None and claim.command.issuer != event.issuer:
+            if not event.has_moved and claim is not None and claim.command.issuer != event.issuer:
                 return  # This responds to an earlier request, made to a different server.
             self._pending_handovers.pop(event.id, None)
-            if event.count:
+            if event.has_moved:
                 adopted = self._adoptions.get(event.id)
                 details = claim.details if claim else adopted[1] if adopted else ()
                 self._receive_checkout(event, details)
                 grants.advance_checkout_move_index(index)
             if claim is not None and not claim.result.done():
                 claim.result.set_result(event)
-        elif event.issuer == self._server and event.count:
+        elif event.issuer == self._server and event.has_moved:
             grants.complete_handover(event.id)
             if not event.adopted:
                 grants.advance_checkout_move_index(index)
@@ -242,7 +244,7 @@ class CheckoutMover:
     def _receive_checkout(self, event: CheckoutMoved, details: TokenDetails) -> None:
         since_s = self._grant_times.pop(event.id)
         self._grants.receive_checkout(
-            event.feature, event.id, event.count, event.client, details, since_s
+            event.feature, event.id, event.count, event.client, details, since_s, event.product
         )
 
     def reconcile_with_snapshot(self, seen_index: int) -> bool:
@@ -274,7 +276,9 @@ class CheckoutMover:
             for id, lent in kept.lent.items():
                 here = lent.server == self._server
                 if here and ledger.get(id) is None and not ledger.is_being_handed_over(id):
-                    self._grants.receive_checkout(kept.feature, id, lent.count, lent.client)
+                    self._grants.receive_checkout(
+                        kept.feature, id, lent.count, lent.client, product=lent.product
+                    )
 
     # -- startup ------------------------------------------------------------------------------
 
@@ -284,7 +288,7 @@ class CheckoutMover:
         `start_incarnation` then applies it. Moves that the ledger on disk already reflects are
         skipped.
         """
-        concerned = event.count and self._server in (event.server, event.issuer)
+        concerned = event.has_moved and self._server in (event.server, event.issuer)
         if concerned and index > self._grants.saved_checkout_move_index:
             self._buffered_moves.append(event)
             if not event.adopted or event.server == self._server:

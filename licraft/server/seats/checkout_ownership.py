@@ -16,9 +16,9 @@ from licraft.server.seats.token_fields import TokenFields
 
 
 def is_same_request(a: LedgerCheckout, feature: str, count: int, client: ClientIdentity) -> bool:
-    """Return whether the checkout was granted to this client for this feature and count."""
+    """Return whether the checkout went to this client when it asked for these seats."""
     same = hmac.compare_digest(a.client.id.encode(), client.id.encode())
-    return same and a.feature == feature and a.count == count
+    return same and (a.product[:2] if a.product else (a.feature, a.count)) == (feature, count)
 
 
 def has_own_client_id(client: ClientIdentity) -> bool:
@@ -50,18 +50,19 @@ def find_client_checkout(
     known = ledger.get(id)
     if known is None or known.client.id == client.id:
         return known
-    return ledger.get(_client_specific_id(id, client)) or known
+    return ledger.get(client_specific_id(id, client)) or known
 
 
 def derive_unused_id(ledger: CheckoutLedger, id: str, client: ClientIdentity) -> str:
     """Derive an unused checkout id for a client whose requested id is taken by another client."""
-    id = _client_specific_id(id, client)
+    id = client_specific_id(id, client)
     while ledger.get(id) is not None:
         id += "+"
     return id
 
 
-def _client_specific_id(id: str, client: ClientIdentity) -> str:
+def client_specific_id(id: str, client: ClientIdentity) -> str:
+    """Return the first id that is derived for a client whose requested id is taken."""
     return f"{id}+{hash_client_id(client.id)}"
 
 

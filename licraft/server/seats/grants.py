@@ -16,6 +16,7 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.leases import checkout_expiry_time
 from licraft.core.ledger import CheckoutLedger, LedgerCheckout
 from licraft.core.pool_held_seats import is_step_checkout
+from licraft.core.prices import Product
 from licraft.core.state import PoolState
 from licraft.schema.events import EventKind
 from licraft.server.consensus.background_tasks import IntervalTimer
@@ -30,7 +31,7 @@ from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
 from licraft.server.seats.ledger_messages import LendableSeats
-from licraft.server.seats.token_fields import TokenDetails
+from licraft.server.seats.token_fields import TokenDetails, build_details
 from licraft.server.seats.tokens import TokenIssuer
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.wait_queue import WaitQueue
@@ -62,7 +63,7 @@ class GrantManager:
         self.tombstones = tombstones
         self._events = events
         self._unemitted_grants = events.backlog
-        self._server = server
+        self.server = self._server = server
         self._replicated = replicated
         self.may_grant = may_grant
         self._clock = clock
@@ -287,7 +288,8 @@ class GrantManager:
         """
         start = self.incarnation
         token = self.token_issuer.issue(id, feature, count, self._server, start, client, details)
-        return self.add_to_ledger(feature, id, count, client, token)
+        product = details[6] if len(details) > 6 else None
+        return self.add_to_ledger(feature, id, count, client, token, 0.0, product)
 
     def add_to_ledger(
         self,
@@ -297,16 +299,40 @@ class GrantManager:
         client: ClientIdentity,
         token: str,
         since_s: float = 0.0,
+        product: Product | None = None,
     ) -> LedgerCheckout:
         """Add a checkout to the ledger under an existing token.
 
         The checkout token may have been issued before this server last reentered service.
         """
         checkout = StoredCheckout(id, feature, count, token, since_s or self._clock.wall())
+        if product is not None:
+            checkout.product = product
+            if product.is_leveled and (claim := self.state.rights.held.get(id)) is not None:
+                checkout.leveled_units = claim.count
         self._ledger_file.append_grant(checkout)
         self.ledger.grant(checkout, self._clock.now())
         self._queue_change_for_leader(id, checkout)
         return checkout
+
+    def update_leveled_units(self, id: str) -> None:
+        """Record and report a leveled checkout's part of its group's charge, if it has changed."""
+        checkout, claim = self.ledger.get(id), self.state.rights.held.get(id)
+        if checkout is None or claim is None or not claim.group or checkout.count:
+            return
+        if checkout.leveled_units != claim.count:
+            self._events.record_repricing(checkout, claim.count)
+            self._queue_change_for_leader(id, checkout)
+
+    def end_set_aside(self, queue: FeatureQueue, count: int, incarnation: int) -> None:
+        """Stop withholding seats once their transfer to another owner succeeds or fails.
+
+        Entering service resets the count of withheld seats. A transfer from an earlier period of
+        service is therefore ignored.
+        """
+        if incarnation == self.incarnation:
+            queue.set_aside = max(0, queue.set_aside - count)
+            self.serve_queue(queue)
 
     def _queue_change_for_leader(self, id: str, checkout: LedgerCheckout | None) -> None:
         """Queue a change to the checkout ledger for this server's next report to the leader.
@@ -472,6 +498,7 @@ class GrantManager:
         client: ClientIdentity,
         details: TokenDetails = (),
         since_s: float = 0.0,
+        product: Product | None = None,
     ) -> None:
         """Add a checkout that has moved here from another server to the ledger.
 
@@ -485,16 +512,19 @@ class GrantManager:
           `checkout_ownership.find_client_checkout` can find.
         """
         known = self.ledger.get(id)
-        if known is not None and is_same_request(known, feature, count, client):
+        asked = (feature, count) if product is None else product[:2]
+        if known is not None and is_same_request(known, *asked, client):
             self.renew(known)
             return
+        if product is not None and len(details) <= 6:
+            details = build_details(("", "", None), None, product=product)
         if known is not None:
             id = derive_unused_id(self.ledger, id, client)
         self.tombstones.mark_reacquired(id, client)
         token = self.token_issuer.issue(
             id, feature, count, self._server, self.incarnation, client, details
         )
-        self.add_to_ledger(feature, id, count, client, token, since_s)
+        self.add_to_ledger(feature, id, count, client, token, since_s, product)
 
     def advance_checkout_move_index(self, index: int) -> None:
         """Record that the ledger reflects all moves between servers up to log index `index`."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 import msgspec
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.prices import Product
 from licraft.server.seats.tokens import decode_trusted_token
 
 
@@ -26,7 +27,7 @@ class LedgerHeader(msgspec.Struct, tag="record"):
     moved_index: int = 0
 
 
-class StoredCheckout(msgspec.Struct, tag="=", array_like=True, gc=False):
+class StoredCheckout(msgspec.Struct, tag="=", array_like=True, omit_defaults=True, gc=False):
     """A checkout in the ledger, used both in memory and as its line in the ledger file.
 
     A server may have a million of these. They are therefore not tracked by the garbage collector,
@@ -39,6 +40,13 @@ class StoredCheckout(msgspec.Struct, tag="=", array_like=True, gc=False):
     token: str
     granted_at_s: float
     heard_s: float = 0.0
+    product: Product | None = None
+    leveled_units: int = 0
+
+    @property
+    def units(self) -> int:
+        """The seats that it accounts for, whether this server or the pool holds them."""
+        return self.count or self.leveled_units
 
     @property
     def client(self) -> ClientIdentity:

@@ -7,13 +7,12 @@ command then releases them. No seat is therefore ever available on two servers.
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from itertools import islice
 
 from licraft.core.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.borrow_types import LendLevel
 from licraft.core.borrowing import spare_seats
-from licraft.core.command_outcomes import CommandEffect, CommandOutcome
+from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.commands import Release, Solicit
 from licraft.server.context import ServerContext
 from licraft.server.seats.feature_queue import FeatureQueue
@@ -178,17 +177,9 @@ class Lender:
             self._grants.seat_shortfall(queue),
             queue.first_queue_key,
         )
-        released = partial(self._on_seat_release_finished, queue, count, self._grants.incarnation)
-        return propose_seat_transfer(self._context.proposer, command, released)
-
-    def _on_seat_release_finished(
-        self, queue: FeatureQueue, count: int, incarnation: int, effect: CommandEffect | None
-    ) -> None:
-        """Stop withholding seats once their transfer to another owner succeeds or fails.
-
-        Entering service resets the count of withheld seats. A transfer from an earlier period of
-        service is therefore ignored.
-        """
-        if incarnation == self._grants.incarnation:
-            queue.set_aside = max(0, queue.set_aside - count)
-            self._grants.serve_queue(queue)
+        grants, incarnation = self._grants, self._grants.incarnation
+        return propose_seat_transfer(
+            self._context.proposer,
+            command,
+            lambda _: grants.end_set_aside(queue, count, incarnation),
+        )

@@ -52,16 +52,17 @@ class QuotaWaiterRegistry:
     def add(self, waiter: Waiter) -> None:
         """Register a waiting request with each quota in its wait condition."""
         for quota in waiter.condition.quotas:
-            insert_sorted(self._waiters.setdefault(quota, {}).setdefault(waiter.count, []), waiter)
+            size = waiter.condition.seats_of(quota)
+            insert_sorted(self._waiters.setdefault(quota, {}).setdefault(size, []), waiter)
             self.changed[quota] = None
 
     def remove(self, waiter: Waiter) -> None:
         """Undo `add` for a waiting request."""
         for quota in waiter.condition.quotas:
-            by_size = self._waiters[quota]
-            remove_sorted(by_size[waiter.count], waiter)
-            if not by_size[waiter.count]:
-                del by_size[waiter.count]
+            by_size, size = self._waiters[quota], waiter.condition.seats_of(quota)
+            remove_sorted(by_size[size], waiter)
+            if not by_size[size]:
+                del by_size[size]
             if not by_size:
                 del self._waiters[quota]
             self.changed[quota] = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.prices import Product
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 
 NOBODY = ClientIdentity("", "", "", 0, "")
@@ -27,6 +28,7 @@ TokenDetails = (
     | tuple[str, str, str | None]
     | tuple[str, str, str | None, CheckoutTerm]
     | tuple[str, str, str | None, CheckoutTerm | None, str, bool]
+    | tuple[str, str, str | None, CheckoutTerm | None, str, bool, Product]
 )
 """The optional fields of a token, from `TokenFields.project` on. Unneeded ones are omitted."""
 
@@ -49,8 +51,11 @@ def build_details(
     term: CheckoutTerm | None,
     license_terms: str = "",
     is_proved: bool = False,
+    product: Product | None = None,
 ) -> TokenDetails:
-    """Append a checkout's time limit and license terms, if it has any, to its token's details."""
+    """Append a checkout's time limit, license terms and product, if any, to its token's details."""
+    if product is not None:
+        return (*details, term, license_terms, is_proved, product)
     if license_terms:
         return (*details, term, license_terms, is_proved)
     return details if term is None else (*details, term)
@@ -78,6 +83,17 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     license_terms: str = ""
     """The key of the terms under which the seats were granted, if they differ or were proved."""
     is_proved: bool = False
+    product: Product | None = None
+
+    @property
+    def requested(self) -> tuple[str, int]:
+        """The feature and the count that the client asked for."""
+        return (self.feature, self.count) if self.product is None else self.product[:2]
+
+    @property
+    def product_name(self) -> str:
+        """The name of the product that the seats pay for, or "" if there is none."""
+        return "" if self.product is None else self.product.feature
 
     @property
     def client_info(self) -> ClientInfo:
@@ -90,4 +106,4 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
         details = self.project, self.display, self.needs
         if self.needs == "":
             return ()
-        return build_details(details, self.term, self.license_terms, self.is_proved)
+        return build_details(details, self.term, self.license_terms, self.is_proved, self.product)

@@ -11,6 +11,7 @@ from operator import attrgetter
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.prices import Product
 from licraft.schema.public_client_ids import hash_client_id
 from licraft.schema.queue import WaitReason
 from licraft.server.seats.checkout_ownership import has_own_client_id
@@ -47,6 +48,15 @@ class WaitCondition:
     """
     may_overtake: bool = False
     """Whether the policy lets the request be served ahead of an earlier, larger one."""
+    product: Product | None = None
+    """What the seats would pay for."""
+    level_group: str = ""
+    """The group that a leveled request would join (see `core.leveling`)."""
+
+    def seats_of(self, quota: str) -> int:
+        """Return how much the request needs of a quota, which may be one of its product's."""
+        is_own = self.product is not None and quota.startswith(f"{self.product.feature}/")
+        return self.product.seats if self.product and is_own else self.count
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,129 @@
+"""The steps by which the quota rules raise and lower a group's charge (see `core.leveling`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+
+from licraft.core.commands import TakeRight
+from licraft.core.events import AllocationsChanged, Event, GroupChanged, QuotasChanged
+from licraft.core.leveling import LevelGroup, price_members
+from licraft.core.license_terms import SeatsByTerms, drop_seats
+from licraft.core.prices import ProductDemand
+from licraft.core.quota import QuotaClaim
+from licraft.core.rules import seat_borrowing
+from licraft.core.state import PoolState
+
+
+def find_join_cost(state: PoolState, command: TakeRight, demand: ProductDemand) -> int | None:
+    """Return the units that a new member adds to its group, or None if it cannot join.
+
+    The proposing server has set `command.count` seats aside, by its own view of the group. That
+    view may be outdated, so this is where the cost is decided.
+    """
+    group, seats = (
+        state.rights.groups.get(demand.claim.group),
+        state.table.features[command.feature],
+    )
+    owner = group.owner if group else demand.owner
+    if len(owner) != 2 or owner != demand.owner or (group and group.feature != command.feature):
+        return None
+    cost = state.rights.cost_of_joining(demand.claim)
+    offered = min(command.count, seats.allocations.get(command.server, 0))
+    return None if cost > offered or (cost and seats.excess_seats) else cost
+
+
+def join_group(
+    state: PoolState, command: TakeRight, demand: ProductDemand, events: list[Event]
+) -> None:
+    """Add a claim to its group, and move the claim's seats from its server to the pool."""
+    name, cost, seats = demand.claim.group, command.count, state.table.features[command.feature]
+    group = state.rights.groups.get(name) or LevelGroup(command.feature, demand.owner)
+    state.rights.groups[name] = LevelGroup(
+        group.feature, group.owner, group.units + cost, (*group.members, command.id)
+    )
+    if cost:
+        seats.move_to_pool_held(command.server, cost)
+        seats.leveled += cost
+        if seats.retire_excess_seats(state.reclaimable_servers()):
+            events.append(AllocationsChanged(seats.feature))
+    events.append(GroupChanged(name))
+
+
+def leave_groups(
+    state: PoolState, ended: Mapping[str, QuotaClaim], server: str, events: list[Event]
+) -> None:
+    """Lower the charge of the groups of claims that `server` has just released."""
+    by_group: dict[str, list[QuotaClaim]] = {}
+    for claim in ended.values():
+        by_group.setdefault(claim.group, []).append(claim)
+    freed: dict[str, int] = {}
+    for name, claims in by_group.items():
+        if (group := state.rights.groups.get(name)) is not None:
+            units = _settle_group(state, name, group, claims, events)
+            freed[group.feature] = freed.get(group.feature, 0) + units
+    for feature, units in freed.items():
+        if units:
+            _free_units(state, feature, units, server, events)
+
+
+def _settle_group(
+    state: PoolState, name: str, group: LevelGroup, ended: list[QuotaClaim], events: list[Event]
+) -> int:
+    """Split the new charge among the remaining members, and return the units that are left over."""
+    rights = state.rights
+    members = rights.list_members(name)
+    if not members:
+        del rights.groups[name]
+        events.append(GroupChanged(name))
+        return group.units
+    prices = dict(zip(members, price_members(members.values()), strict=True))
+    charge = min(group.units, max(prices.values()))
+    missing = charge - sum(rights.held[id].count for id in members)
+    changed: dict[str, QuotaClaim] = {}
+    if missing > 0:
+        heir = max(members, key=lambda id: (prices[id], -rights.held[id].count))
+        changed[heir] = _inherit_seats(rights.held[heir], ended, missing)
+    for id in reversed(members):
+        if missing < 0 and (count := rights.held[id].count):
+            changed[id] = rights.held[id].shrunk_to(max(0, count + missing))
+            missing += count
+    for id, claim in changed.items():
+        rights.remove_claim(id)
+        rights.add_claim(id, claim)
+        events.append(QuotasChanged(claim.keys))
+    rights.groups[name] = LevelGroup(group.feature, group.owner, charge, tuple(members))
+    events.append(GroupChanged(name, tuple(changed)))
+    return group.units - charge
+
+
+def _inherit_seats(heir: QuotaClaim, ended: list[QuotaClaim], count: int) -> QuotaClaim:
+    """Return `heir` with `count` more seats, under the license terms that they had before."""
+
+    def add(own: SeatsByTerms, others: Iterable[SeatsByTerms]) -> SeatsByTerms:
+        offered = tuple(each for terms in others for each in terms)
+        total: dict[str, int] = {}
+        for key, seats in own + drop_seats(offered, max(0, sum(n for _, n in offered) - count)):
+            total[key] = total.get(key, 0) + seats
+        return tuple(total.items())
+
+    return replace(
+        heir,
+        count=heir.count + count,
+        proved=heir.proved or any(claim.proved for claim in ended),
+        terms=add(heir.terms, (claim.terms for claim in ended)),
+        proved_terms=add(heir.proved_terms, (claim.proved_terms for claim in ended)),
+    )
+
+
+def _free_units(state: PoolState, feature: str, units: int, to: str, events: list[Event]) -> None:
+    """Return units to the server that released them, unless they may be owed elsewhere."""
+    seats, server = state.table.features[feature], state.servers.get(to)
+    is_owed = seats.pending or seats.excess_seats or seats.limits or seats.target is not None
+    stays = server is not None and server.may_grant and not is_owed
+    seats.leveled -= units
+    seats.move_from_pool_held(units, to if stays else "")
+    events.append(AllocationsChanged(feature))
+    if not stays:
+        seats.retire_excess_seats(state.reclaimable_servers())
+        seat_borrowing.distribute_available_seats(state, seats, events)

@@ -1,0 +1,298 @@
+"""Pricing: converts a request for a product into requests for units, one for each price.
+
+Admission, the queue and the ledger then deal with seats of one counted feature, as they do for any
+checkout. `alternatives` tries the requests in turn if there are several.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import UNSET, structs
+
+from licraft.core.command_outcomes import DenialCode
+from licraft.core.leveling import make_member
+from licraft.core.license import CodeStatus
+from licraft.core.pool_held_seats import PoolHeldSeats, booked_seats_id
+from licraft.core.prices import Price, Product, ProductClaim
+from licraft.core.product_version import covers_version
+from licraft.core.state import PoolState
+from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.problems import Problem
+from licraft.server.checkout.denial_helpers import build_feature_denial
+from licraft.server.checkout.paid_request import PaidRequest, original_request
+from licraft.server.checkout.responses import explain_code_status
+from licraft.server.consensus.replicated_state import ReplicatedState
+from licraft.server.license.code_selection import (
+    CodeFilter,
+    CodeSelector,
+    filter_for_request,
+    has_options,
+)
+from licraft.server.license.manager import LicenseManager
+from licraft.server.license.prices import LicensedPrice
+from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.seats.reusable_seat_offers import make_group_name
+from licraft.util.user_host_matching import is_same_host, is_same_user, user_host_key
+
+
+class Pricing:
+    """Finds the ways to pay for a request, and what each costs now. It has no side effects."""
+
+    def __init__(
+        self,
+        replicated: ReplicatedState,
+        licenses: LicenseManager,
+        signer: ProofSigner,
+        codes: CodeSelector,
+    ) -> None:
+        self._replicated = replicated
+        self._licenses = licenses
+        self._signer = signer
+        self._codes = codes
+
+    @property
+    def _state(self) -> PoolState:
+        return self._replicated.state
+
+    def has_alternatives(self, request: CheckoutRequest) -> bool:
+        """Return whether a request might be served from more than its feature's own seats."""
+        return request.feature in self._licenses.terms.prices or bool(request.alternatives)
+
+    def list_alternatives(
+        self,
+        request: CheckoutRequest,
+        *,
+        may_level: bool = True,
+        wanted: CodeFilter | None = None,
+    ) -> list[CheckoutRequest]:
+        """Return a request for each way to serve `request`, best first. There is at least one.
+
+        `wanted` is what it requires of a license code, if that is more than its body says.
+        """
+        if request.alternatives is UNSET:
+            return self._list_payments(request, may_level, wanted)
+        return [
+            each
+            for feature in dict.fromkeys((request.feature, *request.alternatives))
+            for each in self._list_payments(
+                structs.replace(request, feature=feature, alternatives=UNSET), may_level, wanted
+            )
+        ]
+
+    def _list_payments(
+        self, asked: CheckoutRequest, may_level: bool, wanted: CodeFilter | None
+    ) -> list[CheckoutRequest]:
+        """Return a request for the feature's own seats if it has any, and one for each price."""
+        if asked.booking and (step := self._price_job_step(asked, asked.booking)) is not None:
+            return [step]
+        seats = self._state.table.features.get(asked.feature)
+        has_own = seats is not None and seats.status is CodeStatus.VALID
+        prices, is_proved = self._select_prices(asked, wanted)
+        wanted = wanted or (filter_for_request(asked) if asked.nonce else None)
+        if has_own and wanted is not None and asked.nonce:
+            # The client would reject seats without a proof.
+            has_proof = self._codes.select(asked.feature, wanted).provable is not None
+            has_own = has_proof or not is_proved
+            prices = prices if is_proved or not has_proof else []
+        found: list[CheckoutRequest] = [asked] if has_own or not prices else []
+        for price in prices:
+            found.append(self._build_request(asked, price, may_level))
+        return found
+
+    def _select_prices(
+        self, asked: CheckoutRequest, wanted: CodeFilter | None = None
+    ) -> tuple[list[LicensedPrice], bool]:
+        """Return the prices that fit a request, and whether they come with a license proof."""
+        if wanted is None and (asked.nonce or asked.version or asked.options):
+            wanted = filter_for_request(asked)
+        if wanted is not None and wanted.vendors is not None:
+            provable = self.provable_prices(asked.feature, wanted.vendors)
+            if prices := _keep_fitting(provable, asked.count, wanted):
+                return prices, True
+        licensed = self._licenses.terms.licensed_prices(asked.feature)
+        return _keep_fitting(licensed, asked.count, wanted), False
+
+    def provable_prices(self, product: str, vendors: tuple[str, ...]) -> list[LicensedPrice]:
+        """Return the prices for which these vendors have licensed both the product and units."""
+        return [
+            each
+            for each in self._signer.provable_prices(product, vendors)
+            if self._signer.provable_seats(each.price.paid_with, vendors).seats
+        ]
+
+    def _build_request(
+        self, asked: CheckoutRequest, licensed: LicensedPrice, may_level: bool
+    ) -> PaidRequest:
+        price = licensed.price
+        group, owner = self._find_group(asked, price) if may_level and price.level else ("", ())
+        member, units = None, price.units_for(asked.count) or 0
+        if group:
+            member = make_member(asked.feature, asked.count, price, group, licensed.key)
+            units = self._state.rights.cost_of_joining(member)
+        return PaidRequest(
+            price.paid_with,
+            units,
+            asked.wait,
+            None,
+            asked.nonce,
+            asked.id,
+            asked.client,
+            asked.waited,
+            booking=asked.booking,
+            asked=asked,
+            price=licensed,
+            product=Product(
+                asked.feature, asked.count, bool(group), licensed.key, asked.version or None
+            ),
+            member=member,
+            owner=owner,
+        )
+
+    def _find_group(self, asked: CheckoutRequest, price: Price) -> tuple[str, tuple[str, ...]]:
+        """Return the name and the owner of a client's group, or "" if it lacks an attribute."""
+        names = {kind: getattr(asked.client, kind, "") or "" for kind in price.level}
+        if not all(names.values()):
+            return "", ()
+        user, host = names.pop("user", ""), names.pop("host", "")
+        others = [(kind, name.lower()) for kind, name in names.items()]
+        group = make_group_name(price.paid_with, *user_host_key(user, host), others)
+        if asked.nonce and self._has_unproved_units(asked, price.paid_with):
+            group += " proved"
+        # Users of different domains, and hosts too, can have the same key.
+        while (known := self._state.rights.groups.get(group)) is not None:
+            if is_same_user(known.owner[0], user) and is_same_host(known.owner[1], host):
+                return group, known.owner
+            group += "+"
+        return group, (user, host)
+
+    def _has_unproved_units(self, asked: CheckoutRequest, feature: str) -> bool:
+        """Return whether a group might hold units that the client's vendor has not licensed."""
+        provable = self._signer.provable_seats(feature, filter_for_request(asked).vendors or ())
+        return bool(provable.seats and provable.other_seats)
+
+    # -- requests in progress -----------------------------------------------------------------
+
+    def update(self, request: CheckoutRequest, *, may_level: bool) -> CheckoutRequest | Problem:
+        """Return a waiting request at the current price, or a denial if that price is gone."""
+        asked = original_request(request)
+        if asked.booking and (step := self._price_job_step(asked, asked.booking)) is not None:
+            return structs.replace(step, id=request.id)
+        if not isinstance(request, PaidRequest) or request.is_fixed:
+            return request
+        new = self.find_request(asked, request.feature, request.price.key, may_level=may_level)
+        if new is not None:
+            new.id = request.id
+            return new
+        if self._select_prices(asked)[0]:
+            detail = f"the price of {asked.feature} has just changed: try again"
+            return Problem(503, DenialCode.NO_QUORUM, detail, retry_after=0.1)
+        return self.explain_denial(asked)
+
+    def find_request(
+        self, asked: CheckoutRequest, feature: str, key: str, *, may_level: bool
+    ) -> PaidRequest | None:
+        """Return the request that pays with `feature`, at the price `key` if that still exists."""
+        prices = self._select_prices(asked)[0]
+        alike = [each for each in prices if each.price.paid_with == feature]
+        price = next((each for each in alike if each.key == key), alike[0] if alike else None)
+        return None if price is None else self._build_request(asked, price, may_level)
+
+    def with_group_cost(
+        self, request: PaidRequest, old_id: str, earlier: Sequence[ProductClaim]
+    ) -> PaidRequest:
+        """Return a leveled request that replaces `old_id` and joins after `earlier` members."""
+        if request.member is None or not (old_id or earlier):
+            return request
+        cost = self._state.rights.cost_of_joining(request.member, old_id, earlier)
+        return structs.replace(request, count=cost)
+
+    # -- bookings -----------------------------------------------------------------------------
+
+    def _price_job_step(self, asked: CheckoutRequest, job: str) -> CheckoutRequest | None:
+        """Return the request for a step's part of a booking, or None if there is no booking."""
+        booking = self._state.bookings.get(job)
+        if booking is None or asked.feature not in booking.features:
+            return None
+        kept = self._state.kept.get(booked_seats_id(job, asked.feature))
+        if kept is None:  # It has not begun, and the step waits in the queue of some feature.
+            prices = (
+                [] if asked.feature in self._state.table.features else self._select_prices(asked)[0]
+            )
+            return self._build_request(asked, prices[0], False) if prices else asked
+        if kept.product is None:
+            return asked
+        step = self.find_request(asked, kept.feature, kept.product.terms, may_level=False)
+        if step is not None:  # The price may have risen since the seats were booked.
+            is_table = bool(step.price.price.steps)
+            share = kept.count if is_table else kept.count * asked.count // kept.product.seats
+            step.count = min(step.count, share)
+        return step or asked
+
+    def price_booking(self, kept: PoolHeldSeats, seats: int) -> int | None:
+        """Return the units that booked seats of a product would cost if there were `seats`."""
+        found = self._find_booked_price(kept, CheckoutRequest(kept.requested_feature, seats))
+        return None if found is None else found.count
+
+    def enlarge_booking(
+        self, kept: PoolHeldSeats, more: CheckoutRequest
+    ) -> CheckoutRequest | Problem:
+        """Return the request for the units that add `more` to the booked seats `kept`."""
+        if kept.product is None:
+            return more
+        total = structs.replace(more, count=kept.product.seats + more.count)
+        whole = self._find_booked_price(kept, total)
+        if whole is None:
+            return self.explain_denial(total)
+        request = self._build_request(more, whole.price, False)
+        request.count, request.is_fixed = max(0, whole.count - kept.count), True
+        return request
+
+    def _find_booked_price(self, kept: PoolHeldSeats, asked: CheckoutRequest) -> PaidRequest | None:
+        key = kept.product.terms if kept.product else ""
+        return self.find_request(asked, kept.feature, key, may_level=False)
+
+    # -- denials ------------------------------------------------------------------------------
+
+    def is_product(self, feature: str) -> bool:
+        """Return whether the license has a price code for a feature, whether valid or not."""
+        return feature in self._licenses.terms.price_statuses
+
+    def explain_denial(self, asked: CheckoutRequest) -> Problem:
+        """Explain why none of a product's price codes fits a request."""
+        feature, terms = asked.feature, self._licenses.terms
+        prices, wanted = terms.licensed_prices(feature), filter_for_request(asked)
+        current = [each for each in prices if covers_version(each.code.version, wanted.version)]
+        fitting = [each for each in current if has_options(each.options, wanted.options)]
+        if not prices:
+            summary = explain_code_status(CodeStatus.REMOVED, None, None)
+            if feature in terms.price_statuses:
+                code, status = terms.price_statuses[feature]
+                summary = explain_code_status(status, code.starts, code.expires)
+        elif not current:
+            summary = f"it is licensed up to version {prices[-1].code.version}, not {asked.version}"
+        elif not fitting:
+            summary = f"no price code has {' and '.join(wanted.options)}"
+        elif all(each.price.units_for(asked.count) is None for each in fitting):
+            most = max(each.price.steps[-1][0] for each in fitting)
+            summary = f"{asked.count} requested, but its price table ends at {most}"
+        else:
+            summary = "no price code covers the seats that were booked"
+        return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
+
+
+def _keep_fitting(
+    prices: Sequence[LicensedPrice], count: int, wanted: CodeFilter | None
+) -> list[LicensedPrice]:
+    return [
+        each
+        for each in prices
+        if each.price.units_for(count) is not None
+        and (
+            wanted is None
+            or (
+                covers_version(each.code.version, wanted.version)
+                and has_options(each.options, wanted.options)
+            )
+        )
+    ]

@@ -1,0 +1,125 @@
+"""The quotas of products: what a checkout must claim, and the denials if there is no room."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from msgspec import structs
+
+from licraft.core.command_outcomes import DenialCode
+from licraft.core.prices import Product, ProductClaim, ProductDemand
+from licraft.core.quota import ProductQuota, ProductQuotaKind, QuotaClaim
+from licraft.core.state import PoolState
+from licraft.schema.checkouts import ClientInfo
+from licraft.schema.events import LINGERING
+from licraft.schema.problems import PRODUCT_CAP, Problem
+from licraft.server.checkout.denial_helpers import build_feature_denial
+from licraft.server.checkout.paid_request import PaidRequest
+from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.license.terms import LicensedTerms
+
+
+def find_product_demand(
+    request: PaidRequest, state: PoolState, terms: LicensedTerms, rules: PolicyEvaluator
+) -> ProductDemand | None:
+    """Return the claim that a request needs for its product, or None if it needs none."""
+    product, price = request.product, request.price
+    policy = rules.product_demand(product.feature, request.client) if state.rights.policy else None
+    is_capped = product.feature in state.table.features[request.feature].capped_products
+    if policy is None and request.member is None and not is_capped:
+        return None
+    claim = request.member or ProductClaim(product.feature, product.seats, price.key)
+    if policy is None and not is_capped:
+        return ProductDemand(claim, owner=request.owner)
+    others = (each.key for each in terms.licensed_prices(product.feature) if each.key != price.key)
+    return ProductDemand(
+        replace(claim, keys=policy.keys) if policy else claim,
+        policy.limits if policy else (),
+        policy.reserved if policy and price.price.cap else (),
+        price.price.cap,
+        tuple(others),
+        request.owner,
+    )
+
+
+def find_missing_product_claim(
+    id: str,
+    feature: str,
+    product: Product,
+    client: ClientInfo,
+    state: PoolState,
+    rules: PolicyEvaluator,
+) -> ProductClaim | None:
+    """Return what the claim of an existing checkout is missing for its product, if anything."""
+    held, seats = state.rights.held, state.table.features.get(feature)
+    known = held[id].product if id in held else None
+    if known is not None and known.keys:
+        return None
+    policy = rules.product_demand(product.feature, client)
+    keys = policy.keys if policy else ()
+    if known is None and product.is_leveled and id.startswith(LINGERING):
+        # It takes the place of the checkout that has just ended.
+        ended = held.get(id.removeprefix(LINGERING))
+        if ended is not None and ended.product is not None:
+            return ended.product
+    is_capped = seats is not None and product.feature in seats.capped_products
+    if keys or (is_capped and known is None):
+        return ProductClaim(product.feature, product.seats, product.terms, keys)
+    return None
+
+
+def satisfies_product_demand(claim: QuotaClaim, demand: ProductDemand | None) -> bool:
+    """Return whether a committed claim is for the product, the price and the group in `demand`."""
+    has, needs = claim.product, demand.claim if demand else None
+    if has is None or needs is None:
+        return has is needs
+    is_same = (has.feature, has.seats, has.terms) == (needs.feature, needs.seats, needs.terms)
+    return is_same and has.group == needs.group and bool(has.keys or not needs.keys)
+
+
+def build_cap_denial(product: Product, quota: ProductQuota, policy: int) -> Problem:
+    """Build the denial for a request that a product's cap or price table has no room for."""
+    used = quota.most - quota.room
+    asked = f"{product.seats} requested" if product.seats > 1 else "none left"
+    match quota.kind:
+        case ProductQuotaKind.RESERVED:
+            summary = (
+                f"the rest of its {quota.most} seats is reserved for others by policy {policy}"
+            )
+            return build_feature_denial(403, DenialCode.LIMIT_REACHED, product.feature, summary)
+        case ProductQuotaKind.TABLE:
+            summary = (
+                f"{asked}, this group already runs {used} and its price table ends at {quota.most}"
+            )
+        case ProductQuotaKind.MEMBERS:
+            summary = f"this group already has {quota.most} programs, which is the most allowed"
+        case _:
+            summary = (
+                f"{asked}, {used} of the {quota.most} seats that its license allows are in use"
+            )
+    return build_feature_denial(
+        409,
+        DenialCode.NO_SEATS,
+        product.feature,
+        summary,
+        in_use=used,
+        deployed=quota.most,
+        cause=PRODUCT_CAP,
+    )
+
+
+def describe_price(request: PaidRequest) -> str:
+    """Return what a request costs, as in `sim needs 25 units`."""
+    product, member = request.product, request.member
+    name = product.feature if product.seats == 1 else f"{product.feature} ({product.seats} seats)"
+    is_difference = member is not None and request.count != member.units
+    return f"{name} needs {request.count} {'more ' if is_difference else ''}{request.feature}"
+
+
+def restate_for_product(request: PaidRequest, problem: Problem) -> Problem:
+    """Add the product and its price to a denial that is about the counted feature."""
+    if not problem.detail.startswith(f"{request.feature}: "):
+        return problem
+    summary = problem.detail.removeprefix(f"{request.feature}: ")
+    detail = f"{describe_price(request)}, but {request.feature}: {summary}"
+    return structs.replace(problem, detail=detail, summary=detail)

@@ -1,0 +1,56 @@
+"""The prices that a license offers, each made up of the price codes that have the same terms."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from datetime import date
+
+from licraft.core.license import LicenseCode
+from licraft.core.prices import Price
+from licraft.core.product_version import version_coverage_sort_key
+
+
+@dataclass(frozen=True, slots=True)
+class LicensedPrice:
+    """One way to pay for a product. `code` is the one of its price codes that lasts longest."""
+
+    key: str
+    """A digest of the price, the version and the options, by which checkouts refer to it."""
+    price: Price
+    """The price, with the sum of the codes' caps."""
+    code: LicenseCode
+    options: dict[str, str]
+    """The options of its codes that are meant for the program."""
+
+    @property
+    def code_signature(self) -> str:
+        """The vendor's signature on `code`, by which a license proof identifies it."""
+        return self.code.code.rpartition(".")[2]
+
+
+def merge_price_codes(codes: Iterable[LicenseCode]) -> tuple[LicensedPrice, ...]:
+    """Combine the valid price codes of one product, and sort them in the order of use.
+
+    Among prices with the same `order`, those for older versions come first, which leaves the caps
+    of the others to the programs that need them.
+    """
+    found: dict[str, LicensedPrice] = {}
+    for code in codes:
+        if (price := code.price) is None:
+            continue
+        terms = price.paid_with, price.text, price.level, price.add_up, code.version
+        text = repr((*terms, sorted(code.program_options.items())))
+        key = hashlib.sha256(text.encode()).hexdigest()[:16]
+        if (known := found.get(key)) is not None:
+            cap = price.cap and known.price.cap and price.cap + known.price.cap
+            price = replace(price, cap=cap, order=min(price.order, known.price.order))
+            code = max(code, known.code, key=lambda each: each.expires or date.max)
+        found[key] = LicensedPrice(key, price, code, code.program_options)
+    return tuple(
+        sorted(
+            found.values(),
+            key=lambda each: (each.price.order, version_coverage_sort_key(each.code.version or "")),
+        )
+    )
