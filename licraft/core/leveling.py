@@ -16,7 +16,7 @@ MAX_GROUP_MEMBERS = 5_000
 """Every join and every checkin looks at all members."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class LevelGroup:
     """Leveled checkouts that together hold `units` seats of the counted `feature`."""
 

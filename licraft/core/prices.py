@@ -17,7 +17,7 @@ PriceSteps = tuple[tuple[int, int], ...]
 """A price table: (up to this many seats, units), in ascending order."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Price:
     """The terms of a price code: either `per_seat` units for each seat, or a table of `steps`."""
 
@@ -66,7 +66,7 @@ def requested_feature(feature: str, product: Product | None) -> str:
     return feature if product is None else product.feature
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ProductClaim:
     """The part of a quota claim that counts seats of a product, rather than their units.
 
@@ -84,7 +84,7 @@ class ProductClaim:
     """If its seats are added to others: the price table, which is empty for a price per seat."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class ProductDemand:
     """The claim that a checkout of a product needs, and the quotas that it must fit."""
 

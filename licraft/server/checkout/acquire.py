@@ -49,6 +49,7 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.waiters import WaitCondition, Waiter
 
 _RETRY_DELAY_S = 0.05
+_JOIN_TIMEOUT_S = 0.25
 _RECOUNT_TIMEOUT_S = 4.0
 """How long to wait for all servers to count their existing checkouts toward the quotas."""
 _CAPACITY_DENIALS = (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
@@ -158,16 +159,33 @@ class SeatAcquirer:
         return done
 
     async def _have_groups_changed(self, attempt: AcquireAttempt, request: CheckoutRequest) -> bool:
-        """Before a denial, return whether units were freed in entries that were not yet applied.
+        """Before a denial, wait for changes to groups that are under way on other servers.
 
-        No other server is asked for the units of leveled checkouts, since the pool holds them.
+        The search for seats does not reveal those. Return whether units have become free, or the
+        request's own group has paid for some.
         """
-        seats = self._context.state.table.features.get(request.feature)
-        if seats is None or not seats.leveled or attempt.has_caught_up or attempt.timeouts.resumes:
+        state, member = (
+            self._context.state,
+            request.member if isinstance(request, PaidRequest) else None,
+        )
+        seats = state.table.features.get(request.feature)
+        if seats is None or attempt.has_caught_up or attempt.timeouts.resumes:
+            return False
+        if not (seats.leveled or member):
             return False
         attempt.has_caught_up, before = True, seats.leveled
         await self._claimer.catch_up()
-        return seats.leveled < before
+        if member is None or seats.leveled < before:
+            return seats.leveled < before
+
+        def is_cheaper() -> bool:
+            return self._context.state.rights.cost_of_joining(member) < request.count
+
+        used = sum(self._grants.in_use(name).get(seats.feature, 0) for name in state.servers)
+        if request.count <= seats.deployed - seats.commuters - used:
+            # Another member may have got these units first, and be about to commit its claim.
+            await self._context.wait_until(is_cheaper, _JOIN_TIMEOUT_S)
+        return is_cheaper()
 
     async def withdraw(self, parts: Sequence[CheckoutRequest], client: ClientIdentity) -> float:
         """End a request in progress, and return how long it has waited, or 0 if there is none.

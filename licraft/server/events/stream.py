@@ -62,6 +62,7 @@ class _BacklogEntry(msgspec.Struct, gc=False):
     checkout: LedgerCheckout
     seconds: float
     reason: str = ""
+    previous: int = 0
 
 
 class EventStream:
@@ -124,10 +125,10 @@ class EventStream:
             self.backlog[id] = copy(checkout)
         elif isinstance(noted := self.backlog.get("+" + id), _BacklogEntry):
             noted.checkout = copy(noted.checkout)
-        checkout.leveled_units = units
+        previous, checkout.leveled_units = checkout.leveled_units, units
         self._repricings += 1
         self.backlog[f"={self._repricings}"] = _BacklogEntry(
-            EventKind.REPRICED, self._clock.wall(), copy(checkout), 0.0
+            EventKind.REPRICED, self._clock.wall(), copy(checkout), 0.0, previous=previous
         )
 
     def set_end_reason(self, id: str, reason: str) -> None:
@@ -194,7 +195,13 @@ class EventStream:
             )
             more = noted.reason, "", "", _round_duration(noted.seconds)
             self._create_event(
-                noted.kind, noted.at_s, "", *about, *more, product=product_view(checkout.product)
+                noted.kind,
+                noted.at_s,
+                "",
+                *about,
+                *more,
+                product=product_view(checkout.product),
+                previous=noted.previous,
             )
         if not oldest:
             oldest.clear()  # Shrink the table, or Python would keep scanning its deleted slots.
