@@ -184,16 +184,18 @@ def verify(
     from licraft.licensing.codes import code_view
     from licraft.licensing.keys import load_public_keys
     from licraft.licensing.license_file import parse_license_file, read_license_file
+    from licraft.licensing.price_checks import find_price_faults, raise_if_faults
 
     try:
         trusted = [key for path in keys for key in load_public_keys(path)]
     except LicenseError as error:
         raise click.UsageError(str(error)) from None
-    text = read_license(file)
+    text, today = read_license(file), datetime.now(UTC).date()
     with prefix_license_errors(file):
         name = pool_name if pool_name is not None else parse_license_file(text, trusted).pool
         read = read_license_file(text, trusted, name or "")
-    statuses = license_code_statuses(read, name or "", datetime.now(UTC).date(), pool_key)
+        raise_if_faults(find_price_faults(read, name or "", today, pool_key))
+    statuses = license_code_statuses(read, name or "", today, pool_key)
     codes = [code_view(code, status) for code, status in zip(read.codes, statuses, strict=True)]
     if as_json:
         print_json({"pool": read.pool, "sequence": read.sequence, "codes": codes})

@@ -36,12 +36,17 @@ def licensed_seat_schedules(
         if all(code.price for code in codes):
             continue
         part, steps = replace(license, codes=codes), [(today, -1)]
-        for day in (today, *_future_change_dates(codes, today)[:_MAX_SCHEDULE_DATES]):
+        for day in schedule_dates(codes, today):
             count = licensed_seat_counts(part, pool, day, pool_key, state_version)[feature]
             if count != steps[-1][1]:
                 steps.append((day, count))
         found[feature] = tuple(steps[1:])
     return found
+
+
+def schedule_dates(codes: tuple[LicenseCode, ...], today: date) -> list[date]:
+    """Return today and the next dates on which one of a feature's codes starts or has expired."""
+    return [today, *_future_change_dates(codes, today)[:_MAX_SCHEDULE_DATES]]
 
 
 def _future_change_dates(codes: tuple[LicenseCode, ...], today: date) -> list[date]:
@@ -61,7 +66,7 @@ class UpcomingExpiry:
     """An upcoming expiration: `seats` seats of a feature expire after the UTC date `day`.
 
     `days` is the number of days left, and `notice` is the value in `EXPIRY_WARNING_DAYS` whose
-    warning is due.
+    warning is due. If a price code expires, `seats` is 0.
     """
 
     feature: str

@@ -114,17 +114,22 @@ def lint_pool_license_codes(
                 hint = suggest_spelling(
                     missing[0], [other.id for other in rows if other is not code]
                 )
+                effect = (
+                    f"its {code.count} seats are added to those of the others"
+                    if code.price is None
+                    else "the other codes stay valid"
+                )
                 yield (
                     f"{feature}: code {code.id} replaces {missing[0]}, and no code here has that"
-                    f" id{hint}: its {code.count} seats are added to those of the others"
+                    f" id{hint}: {effect}"
                 )
-            terms = (code.vendor, code.count, code.version, code.starts, code.expires)
+            terms = (code.vendor, code.count, code.price, code.version, code.starts, code.expires)
             twin = alike.setdefault((*terms, code.pool, code.pool_key, code.options), code)
-            if twin is not code and not {code.code, twin.code} <= known:
+            what, count = ("caps", code.price.cap) if code.price else ("seats", code.count)
+            if count and twin is not code and not {code.code, twin.code} <= known:
                 yield (
                     f"{feature}: the codes {twin.id} and {code.id} differ only in their id, and "
-                    f"their seats add up ({code.count} + {code.count}): was the same order sent "
-                    "twice?"
+                    f"their {what} add up ({count} + {count}): was the same order sent twice?"
                 )
 
 

@@ -42,6 +42,12 @@ from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
 from licraft.licensing.lint import suggest_spelling
 from licraft.licensing.pasted_text import PREFIX
 from licraft.licensing.pool_history import PoolRequest, validate_history
+from licraft.licensing.price_checks import (
+    check_for_any_pool,
+    find_price_chains,
+    find_price_warnings,
+    raise_if_faults,
+)
 from licraft.licensing.prices import format_price, signed_count
 from licraft.licensing.quoting import shown
 from licraft.licensing.term_changes import find_wider_terms
@@ -141,9 +147,29 @@ class SalesHistory:
             found |= zip((code.id for code in codes), statuses, strict=True)
         return found
 
-    def review_replacement(
-        self, sale: Sale, intended: Collection[str] | None = ()
-    ) -> Iterator[str]:
+    def review_sale(self, sale: Sale, intended: Collection[str] | None = ()) -> Iterator[str]:
+        """Yield warnings about a sale that only the customer's other sales reveal."""
+        yield from self._review_replacement(sale, intended)
+        if (price := sale.code.price) is None:
+            return
+        # The units may have been sold outside the register, so their absence is only a warning.
+        codes = self._list_codes(sale.customer, {sale.code.feature, price.paid_with})
+        if all(code.feature != price.paid_with for code in codes):
+            yield (
+                f"the register has no code for {price.paid_with} that was sold to {sale.customer}: "
+                "a pool accepts this price code only together with one"
+            )
+            return
+        others = [code for code in codes if code.id != sale.code.id]
+        known = check_for_any_pool(find_price_warnings, others, self.today)
+        found = check_for_any_pool(find_price_warnings, codes, self.today)
+        yield from (line for line in found if line not in known)
+
+    def _list_codes(self, customer: str, features: Collection[str]) -> list[LicenseCode]:
+        sales = self._by_customer.get(_make_customer_lookup_key(customer), ())
+        return [sale.code for sale in sales if sale.code.feature in features]
+
+    def _review_replacement(self, sale: Sale, intended: Collection[str] | None) -> Iterator[str]:
         """Yield a warning for each way in which a sale grants more than the codes it replaces.
 
         Terms whose names are in `intended` are not reported. With None, no terms are compared.
@@ -204,6 +230,7 @@ class SalesHistory:
             return before
         for each in old:
             self._reject_second_replacement(each, made)
+        self._reject_price_chain(sale)
         self.record_external_code(sale.customer, made)
         return sale
 
@@ -374,7 +401,7 @@ class SalesHistory:
 
         The new code also names any unexpired codes that the old codes had replaced. Otherwise, a
         customer who never installed the old codes would get the seats of both the earlier codes and
-        the new one. `review_replacement` reports those that do not fit.
+        the new one. `review_sale` reports those that do not fit.
         """
         ids = [sale.code.id for sale in old]
         named = {"id": default_id} if default_id else {}
@@ -473,6 +500,23 @@ class SalesHistory:
                 f"{old.code.id} has already been replaced, and a second replacement would "
                 f"{effect}: specify {' or '.join(ids[:5])} instead"
             )
+
+    def _reject_price_chain(self, sale: Sale) -> None:
+        """Raise LicenseError if a new price forms a chain with one that the customer has."""
+        code = sale.code
+        if code.price is None:
+            return
+        linked = {
+            other.code.feature
+            for other in self._by_customer.get(_make_customer_lookup_key(sale.customer), ())
+            if (price := other.code.price)
+            and (price.paid_with == code.feature or other.code.feature == code.price.paid_with)
+        }
+        if linked:
+            codes = self._list_codes(sale.customer, {code.feature, *linked})
+            known = check_for_any_pool(find_price_chains, codes, self.today)
+            found = check_for_any_pool(find_price_chains, [*codes, code], self.today)
+            raise_if_faults(line for line in found if line not in known)
 
     def _find_replaced_sales(self, sale: Sale) -> list[Sale]:
         return [self._by_id[id] for id in sale.code.replaces or () if id in self._by_id]

@@ -127,7 +127,7 @@ class Register:
         with update_register(self.path, _issue_license_warning) as sales:
             made = sell(sales)
         for sale in made:
-            review = sales.review_replacement(sale, intended)
+            review = sales.review_sale(sale, intended)
             for warning in (*lint_license_code(sale.code, sales.today), *review):
                 warnings.warn(f"{sale.code.id}: {warning}", LicenseWarning, stacklevel=3)
         return made

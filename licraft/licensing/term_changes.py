@@ -13,7 +13,7 @@ from datetime import date
 from licraft.core.license import LicenseCode
 from licraft.core.prices import Price
 from licraft.core.product_version import version_coverage_sort_key
-from licraft.licensing.prices import format_price
+from licraft.licensing.prices import format_price, is_ever_cheaper, levels_more
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
 from licraft.util.value_parsing import format_duration, parse_duration
 
@@ -65,19 +65,12 @@ def _compare_prices(
             continue
         if price.paid_with != before.paid_with:
             yield "paid_with", f"paid with {before.paid_with} -> {price.paid_with}"
-        if _is_ever_cheaper(price, before):
+        if is_ever_cheaper(price, before):
             yield "price", f"price {before.text} -> {price.text}"
-        if price.level and not (before.level and set(before.level) <= set(price.level)):
+        if levels_more(price, before):
             yield "level", f"level {','.join(before.level) or 'none'} -> {','.join(price.level)}"
         if before.add_up and price.level and not price.add_up:
             yield "add_up", "seats are no longer added up"
-
-
-def _is_ever_cheaper(new: Price, old: Price) -> bool:
-    """Return whether some number of seats costs less at the `new` price, or is newly for sale."""
-    edges = {seats + beyond for seats, _ in (*new.steps, *old.steps) for beyond in (0, 1)}
-    costs = ((new.units_for(count), old.units_for(count)) for count in {1, *edges})
-    return any(now is not None and (was is None or now < was) for now, was in costs)
 
 
 def _compare_pools(new: LicenseCode, old: LicenseCode) -> Iterator[tuple[str, str]]:

@@ -21,6 +21,8 @@ class CurrentHolder:
     count: int = 1
     granted_at: str = ""
     """The grant time in ISO 8601 format, or an empty string if it is unknown."""
+    product: str = ""
+    """The product that the seats pay for, if they are units. It has its own `CurrentHolder`."""
 
 
 def find_denied_holders(
@@ -39,6 +41,10 @@ def find_overdue_holders(
     """Yield (rule, holder) for each holder whose checkout already exceeds a `max_time` rule."""
     for holder in holders if "max_time" in policy.rule_types else ():
         since = datetime.fromisoformat(holder.granted_at) if holder.granted_at else at
+        if holder.product and policy.find_first_rule(
+            "max_time", holder.product, holder.person, since
+        ):
+            continue  # The product's rule takes precedence.
         rule = policy.find_first_rule("max_time", holder.feature, holder.person, since)
         if rule is not None and 0 < rule.time_s <= (at - since).total_seconds():
             yield rule, holder

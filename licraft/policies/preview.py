@@ -26,22 +26,26 @@ def preview_policy(
     listed: CheckoutPager,
     at: datetime,
     ldap_members: Mapping[str, str] | None = None,
+    seats: Mapping[str, int] | None = None,
 ) -> PolicyPreview:
-    """Return a policy's likely mistakes, and the current holders whom each rule would affect."""
+    """Return a policy's likely mistakes, and the current holders whom each rule would affect.
+
+    `seats` has the licensed seats of each feature and product; the default is from `features`.
+    """
     ldap = LdapMembership()
     ldap.update(ldap_members or {})
-    holders = [
-        CurrentHolder(
-            each.feature,
-            ldap.add_groups(PolicyClient(each.client.user, each.client.host, app=each.client.app)),
-            each.count,
-            each.granted_at if _may_have_time_limit(each.id) else "",
-        )
-        for each in listed.checkouts
-    ]
+    holders = []
+    for each in listed.checkouts:
+        client, product = each.client, each.product or None
+        person = ldap.add_groups(PolicyClient(client.user, client.host, app=client.app))
+        since = each.granted_at if _may_have_time_limit(each.id) else ""
+        sold = product.feature if product else ""
+        holders.append(CurrentHolder(each.feature, person, each.count, since, sold))
+        if product:  # Rules apply under both names.
+            holders.append(CurrentHolder(product.feature, person, product.count, since))
     missing = [f"those at {name}" for name, time in sorted(listed.as_of.items()) if time is None]
     missing += dict.fromkeys(f"some of {query.feature}" for query in listed.truncated)
-    seats = {view.feature: view.entitled for view in features}
+    seats = seats or {view.feature: view.entitled for view in features}
     return PolicyPreview(
         policy.number,
         [Doubt(doubt.line, doubt.detail) for doubt in lint_policy(policy, seats)],

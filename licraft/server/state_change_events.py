@@ -21,7 +21,9 @@ from licraft.core.events import (
 )
 from licraft.core.license import CodeStatus
 from licraft.core.pool_held_seats import HoldPurpose
+from licraft.core.price_schedules import current_prices, find_invalid_products
 from licraft.core.prices import requested_feature
+from licraft.licensing.prices import format_price
 from licraft.replication.engine import EngineStatus
 from licraft.schema.audit import parse_audit_change
 from licraft.schema.events import EventKind, SeatChange
@@ -50,6 +52,7 @@ class ChangeEventEmitter:
         self._sequence = 0
         self._faults: dict[str, str] = {}
         self._licensed: dict[str, int] = {}
+        self._prices: dict[str, str] = {}
 
     def tick(self, status: EngineStatus) -> None:
         """Emit an event if this server has just become the leader."""
@@ -66,6 +69,7 @@ class ChangeEventEmitter:
         """Compare future changes with a restored Raft snapshot, and emit no events for it."""
         self._detect_license_changes()
         self._detect_seat_count_changes()
+        self._detect_price_changes()
         self._audited = self._context.state.audit.count
 
     def on_entry_applied(self, applied: AppliedEntry) -> None:
@@ -83,6 +87,7 @@ class ChangeEventEmitter:
             if isinstance(event, LicenseChanged):
                 changed = self._detect_seat_count_changes()
                 news = self._detect_license_changes() or _describe_seat_changes(changed)
+                news += self._detect_price_changes()
                 for text in news if proposed else ():
                     self._events.emit(EventKind.LICENSE, text, licensed=changed)
                     changed = {}
@@ -176,14 +181,32 @@ class ChangeEventEmitter:
         if state.license.sequence != self._sequence:
             self._sequence = state.license.sequence
             news.append(f"license file {self._sequence} is installed")
+        products = find_invalid_products(state.license, state.pool, state.pool_day, state.pool_key)
         faults = {
             seats.feature: explain_license_status(seats)
-            for seats in state.table.features.values()
+            for seats in (*state.table.features.values(), *products)
             if seats.status is not CodeStatus.VALID
         }
         news += [f"{name}: {why}" for name, why in faults.items() if self._faults.get(name) != why]
         self._faults = faults
         return news
+
+    def _detect_price_changes(self) -> list[str]:
+        """Return a line that names the products whose price differs from that at the last call."""
+        state, before = self._context.state, self._prices
+        prices = current_prices(state.license, state.pool, state.pool_day, state.pool_key)
+        self._prices = {
+            product: " or ".join(format_price(code) for code, _ in codes) or "none"
+            for product, codes in prices.items()
+        }
+        parts = [
+            f"{product}: {now} (before: {was})"
+            for product, was in before.items()
+            if (now := self._prices.get(product, "none")) != was
+        ]
+        if more := len(parts[_MAX_FEATURES_NAMED:]):
+            parts[_MAX_FEATURES_NAMED:] = [f"{more} more products"]
+        return [f"prices have changed: {'; '.join(parts)}"] if parts else []
 
     def _detect_seat_count_changes(self) -> dict[str, SeatChange]:
         """Return the features whose number of licensed seats has changed since the last call."""

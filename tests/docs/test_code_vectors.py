@@ -61,7 +61,7 @@ def test_licraft_makes_accepts_and_refuses_as_the_vectors_say(key):
     for vector in VECTORS["accepted"]:
         assert read_code(vector["code"], [key.public]) == replace(first, code=vector["code"])
     for vector in VECTORS["refused"]:
-        with pytest.raises(LicenseError, match="payload is wrong"):
+        with pytest.raises(LicenseError, match=vector.get("error", "payload is wrong")):
             read_code(vector["code"], [key.public])
 
 

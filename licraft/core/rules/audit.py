@@ -32,6 +32,7 @@ from licraft.core.commands import (
 from licraft.core.events import Event
 from licraft.core.license import LicenseFile
 from licraft.core.policy import PolicyFile
+from licraft.core.price_schedules import current_prices
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.registry import RULES, rule_for
 from licraft.core.state import PoolState
@@ -158,6 +159,9 @@ def _describe_license(state: PoolState) -> dict[str, str]:
     found["codes"] = str(len(installed.codes))
     for feature, seats in state.table.features.items():
         found[f"entitled {feature}"] = str(seats.entitled)
+    prices = current_prices(installed, state.pool, state.pool_day, state.pool_key)
+    for product, codes in prices.items():
+        found[f"price {product}"] = " or ".join(f"{p.text} {p.paid_with}" for _, p in codes)
     return found
 
 

@@ -41,6 +41,7 @@ from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.policy import PolicyFile
 from licraft.core.pool_held_seats import HoldEndReason, HoldPurpose
+from licraft.core.price_schedules import add_product_seats, current_prices
 from licraft.core.rules.membership import MAX_PAST_NAMES, MAX_SERVERS
 from licraft.core.seat_distribution import format_distribution, parse_distribution
 from licraft.errors import (
@@ -158,7 +159,11 @@ class AdminChangeHandlers:
             policy = await self._rules.preload(request.text)
         except TextError as fault:
             return Problem(400, DenialCode.INVALID_REQUEST, str(fault), field="text")
-        seats = {name: each.entitled for name, each in self._context.state.table.features.items()}
+        state = self._context.state
+        seats = add_product_seats(
+            {name: each.entitled for name, each in state.table.features.items()},
+            current_prices(state.license, state.pool, state.pool_day, state.pool_key),
+        )
         found = await asyncio.to_thread(
             lambda: [str(doubt) for doubt in lint_policy(policy, seats)]
         )

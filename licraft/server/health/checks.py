@@ -150,7 +150,9 @@ class HealthChecks:
             text = "a backup is being restored: if that was interrupted, run the restore again"
             yield make_alert("restore_pending", text)
             return
-        yield from license_alerts.invalid_license_alerts(state)
+        yield from license_alerts.invalid_license_alerts(
+            state, self._keeper.expiry.invalid_products
+        )
         yield from self._keeper.expiry.alerts()
         yield from license_alerts.unverifiable_seat_alerts(self._prover)
         yield from license_alerts.excess_seat_alerts(state)

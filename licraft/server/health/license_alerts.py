@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from licraft.alerts.alerts import make_alert, multi_feature_alert_params
 from licraft.core.allocation_table import FeatureSeats
@@ -16,15 +16,18 @@ from licraft.server.license.proof_signer import ProofSigner
 from licraft.util.clock import format_timestamp
 
 
-def invalid_license_alerts(state: PoolState) -> Iterator[Concern]:
-    """Yield alerts for a missing license and for features whose license codes are not valid."""
+def invalid_license_alerts(state: PoolState, products: Iterable[FeatureSeats]) -> Iterator[Concern]:
+    """Yield alerts for a missing license and for features whose license codes are not valid.
+
+    `products` are the features that have only price codes, none of which is valid.
+    """
     if state.is_formed and not state.license.sequence:
         text = "no license is installed: run `licraft license install FILE`"
         yield make_alert(
             "no_license", f"{text}, or restore a backup with `licraft pool restore FILE`"
         )
     groups: dict[tuple[CodeStatus, str], list[FeatureSeats]] = {}
-    for seats in state.table.features.values():
+    for seats in (*state.table.features.values(), *products):
         if seats.status not in (CodeStatus.VALID, CodeStatus.EXPIRED) and not seats.is_removed:
             starts = str(seats.starts) if seats.status is CodeStatus.NOT_STARTED else ""
             groups.setdefault((seats.status, starts), []).append(seats)

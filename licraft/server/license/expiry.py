@@ -28,6 +28,13 @@ from licraft.core.license_expiry import (
     group_codes_by_feature,
     last_day_with_current_seats,
 )
+from licraft.core.price_schedules import (
+    PriceCodes,
+    find_expiring_prices,
+    find_invalid_products,
+    price_schedules,
+    products_paid_with,
+)
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import HeartbeatAnswer, HeartbeatRequest, HeartbeatResult
 from licraft.schema.pool import Concern
@@ -50,8 +57,13 @@ class ExpiryMonitor:
         self._replicated = context.replicated
         self._grace_s = context.config.expiry_grace_s
         self._expiring: dict[str, UpcomingExpiry] = {}
+        self._expiring_prices: dict[str, UpcomingExpiry] = {}
         self._expired: dict[str, date] = {}
         self._logged: set[tuple[str, date, int]] = set()
+        self._prices: dict[str, PriceCodes] = {}
+        """The price codes of each product that are valid today."""
+        self.invalid_products: list[FeatureSeats] = []
+        """The features that have only price codes, none of which is valid."""
         self._codes_of_renewed_features: dict[str, tuple[LicenseCode, ...]] = {}
         """All codes of each feature that has a code with a future start date."""
         self._last_days: dict[str, date | None] = {}
@@ -68,16 +80,20 @@ class ExpiryMonitor:
         self._expiring = find_upcoming_expiries(*which, state.version)
         self._expired = find_expired_features(*which)
         today, codes = state.pool_day, state.license.codes
+        schedules = price_schedules(*which)
+        self._expiring_prices = find_expiring_prices(schedules, today)
+        self._prices = {product: schedule[0][1] for product, schedule in schedules.items()}
+        self.invalid_products = find_invalid_products(*which)
         later = {code.feature for code in codes if code.starts and code.starts > today}
         renewed = tuple(code for code in codes if code.feature in later)
         self._codes_of_renewed_features, self._last_days = (
             group_codes_by_feature(replace(state.license, codes=renewed)),
             {},
         )
-        soon = {(e.feature, e.day, e.notice): e for e in self._expiring.values()}
+        soon = {(e.feature, e.day, e.notice): e for e in self._list_upcoming()}
         gone = {(feature, day, _EXPIRED): feature for feature, day in self._expired.items()}
         logged, self._logged = self._logged, soon.keys() | gone.keys()
-        for found in _expiring_alerts(soon[key] for key in soon.keys() - logged):
+        for found in self._expiring_alerts(soon[key] for key in soon.keys() - logged):
             log.warning("%s", found.text)
         for found in self._expired_alerts({gone[key]: key[1] for key in gone.keys() - logged}):
             log.error("%s", found.text)
@@ -85,6 +101,10 @@ class ExpiryMonitor:
     def upcoming_expiry(self, feature: str) -> UpcomingExpiry | None:
         """Return the feature's seats that expire within 30 days, or None."""
         return self._expiring.get(feature)
+
+    def upcoming_price_expiry(self, product: str) -> UpcomingExpiry | None:
+        """Return the loss of one of the product's price codes within 30 days, or None."""
+        return self._expiring_prices.get(product)
 
     def last_licensed_day(self, seats: FeatureSeats) -> date | None:
         """Return the last day on which the feature still has its current number of seats.
@@ -107,7 +127,7 @@ class ExpiryMonitor:
 
     def alerts(self) -> list[Concern]:
         """Return alerts for past and upcoming expiries, one per expiry date."""
-        return self._expired_alerts(self._expired) + _expiring_alerts(self._expiring.values())
+        return self._expired_alerts(self._expired) + self._expiring_alerts(self._list_upcoming())
 
     def is_any_past_grace(self) -> bool:
         """Return whether any expired feature is past its grace period."""
@@ -144,13 +164,40 @@ class ExpiryMonitor:
             return _await_and_insert_lost_results(response, lost)
         return _insert_lost_results(response, lost)
 
+    def _list_upcoming(self) -> list[UpcomingExpiry]:
+        return [*self._expiring_prices.values(), *self._expiring.values()]
+
+    def _describe_affected_products(self, features: Iterable[str]) -> str:
+        """Return the end of an alert's text: the products that are paid with these features."""
+        products = products_paid_with(self._prices, features)
+        return f"; this also affects {format_truncated_list(products)}" if products else ""
+
+    def _expiring_alerts(self, soon: Iterable[UpcomingExpiry]) -> list[Concern]:
+        by_day = sorted(soon, key=lambda e: (e.day, e.feature))
+        found = []
+        for day, group in groupby(by_day, lambda e: e.day):
+            rows = list(group)
+            names = [
+                f"{e.feature} ({f'{e.seats} seats' if e.seats else 'price code'})" for e in rows
+            ]
+            days, features = rows[0].days, [e.feature for e in rows]
+            when = "today" if days == 0 else "tomorrow" if days == 1 else f"in {days} days"
+            text = (
+                f"{format_truncated_list(names)}: expires on {day}, {when}, at the end of the day "
+                f"(UTC){self._describe_affected_products(features)}"
+            )
+            params = multi_feature_alert_params(features, seats=[e.seats for e in rows])
+            params |= {"day": str(day), "days": days}
+            found.append(make_alert("license_expiry", text, features[0], **params))
+        return found
+
     def _expired_alerts(self, gone: dict[str, date]) -> list[Concern]:
         found = []
         for day, features in _group_by_day(gone):
             grace_end_s, until = _end_of_day_s(day) + self._grace_s, ""
             text = (
                 f"{format_truncated_list(features)}: expired on {day}: ask the vendor for a "
-                "new code"
+                f"new code{self._describe_affected_products(features)}"
             )
             if self.state.time_s < grace_end_s:
                 until = datetime.fromtimestamp(grace_end_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
@@ -182,25 +229,6 @@ def _insert_lost_results(
 def _end_of_day_s(day: date) -> float:
     """Return the end of a UTC day in Unix seconds."""
     return datetime.combine(day, time(), UTC).timestamp() + timedelta(days=1).total_seconds()
-
-
-def _expiring_alerts(soon: Iterable[UpcomingExpiry]) -> list[Concern]:
-    by_day = sorted(soon, key=lambda e: (e.day, e.feature))
-    found = []
-    for day, group in groupby(by_day, lambda e: e.day):
-        rows = list(group)
-        names = [f"{e.feature} ({e.seats} seats)" for e in rows]
-        days = rows[0].days
-        when = "today" if days == 0 else "tomorrow" if days == 1 else f"in {days} days"
-        text = (
-            f"{format_truncated_list(names)}: expires on {day}, {when}, at the end of the day (UTC)"
-        )
-        params = multi_feature_alert_params(
-            [e.feature for e in rows], seats=[e.seats for e in rows]
-        )
-        params |= {"day": str(day), "days": days}
-        found.append(make_alert("license_expiry", text, rows[0].feature, **params))
-    return found
 
 
 def _group_by_day(gone: dict[str, date]) -> list[tuple[date, list[str]]]:

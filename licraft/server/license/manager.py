@@ -48,6 +48,7 @@ from licraft.server.license.merge import (
     append_license_code,
     compare_with_installed,
     merge_file,
+    reject_price_faults,
     reject_unsupported_codes,
     stale_sequence_error,
 )
@@ -222,6 +223,7 @@ class LicenseManager:
         if new.sequence <= installed.sequence and not new.says_the_same(installed):
             raise _stale_file_error(new, installed.sequence)
         reject_unsupported_codes(new, state)
+        await asyncio.to_thread(reject_price_faults, new, state)
         return await asyncio.to_thread(
             preview_license_change, state, new, seats_in_use(state), what
         )
@@ -264,6 +266,7 @@ class LicenseManager:
                 if file is installed:
                     return installed.sequence
                 reject_unsupported_codes(file, self.state)
+                await asyncio.to_thread(reject_price_faults, file, self.state)
                 short = await asyncio.to_thread(pack_license, file)
                 outcome = await self._commit_install(InstallLicense(short, installed.sequence))
                 if outcome.effect is not CommandEffect.NONE:

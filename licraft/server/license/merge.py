@@ -19,6 +19,7 @@ from licraft.errors import LicenseError
 from licraft.licensing.codes import LIMITS_SINCE, find_newer_fields, vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_file import file_numbers, parse_license_file, write_license_file
+from licraft.licensing.price_checks import find_price_faults, raise_if_faults
 
 
 class UpgradeNeededError(LicenseError):
@@ -129,6 +130,14 @@ def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:
                 f"the code {code.id} {what} that older releases of licraft cannot enforce: first "
                 f"upgrade and start {', '.join(older) or 'all servers'}"
             )
+
+
+def reject_price_faults(file: LicenseFile, state: PoolState) -> None:
+    """Raise `LicenseError` if `file` has a price that cannot work in this pool.
+
+    `file` is the pool's merged file, because one vendor may set a price in another's units.
+    """
+    raise_if_faults(find_price_faults(file, state.pool, state.pool_day, state.pool_key))
 
 
 def stale_sequence_error(sequence: int, installed: int, whose: str = "") -> LicenseError:

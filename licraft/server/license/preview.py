@@ -10,10 +10,20 @@ from itertools import islice, pairwise
 from licraft.core.license import CodeStatus, LicenseFile, license_code_statuses
 from licraft.core.license_expiry import SeatSchedule, licensed_seat_schedules, seats_on_date
 from licraft.core.pool_held_seats import count_idle_held_seats
+from licraft.core.price_schedules import (
+    PriceCodes,
+    PriceSchedule,
+    add_product_seats,
+    price_schedules,
+    prices_on_date,
+    total_cap,
+)
 from licraft.core.state import PoolState
 from licraft.errors import TextError
 from licraft.licensing.codes import LIMITS_SINCE
 from licraft.licensing.lint import lint_pool_license_codes
+from licraft.licensing.price_checks import find_price_warnings
+from licraft.licensing.prices import format_price, is_ever_cheaper, levels_more
 from licraft.licensing.quoting import one_line
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import read_policy
@@ -30,13 +40,14 @@ def preview_license_change(
 ) -> LicensePreview:
     """Compare the seats of the installed license with those of `new`, for today and all later days.
 
-    The result lists features that would have fewer seats on any day, features for which only some
-    seats expire, likely mistakes in the new codes, and new policy warnings. `used` gives the seats
-    in use by feature. `what` is the word that the messages use for `new`: "file" or "code".
+    The result lists features that would have fewer seats or a worse price on any day, features for
+    which only some seats expire, likely mistakes in the new codes, and new policy warnings. `used`
+    gives the seats in use by feature. `what` is the messages' word for `new`: "file" or "code".
     """
     pool, today, key, rules = state.pool, state.pool_day, state.pool_key, state.version
     before = licensed_seat_schedules(state.license, pool, today, key, rules)
     after = licensed_seat_schedules(new, pool, today, key, rules)
+    old_prices, prices = (price_schedules(file, pool, today, key) for file in (state.license, new))
     less, later = [], []
     for feature in sorted(before.keys() | after.keys()):
         old, its = (each.get(feature, ((today, 0),)) for each in (before, after))
@@ -44,6 +55,7 @@ def preview_license_change(
             less.append(_describe_reduction(feature, old, its, used.get(feature, 0), what))
         elif old != its and any(0 < then < now for (_, now), (_, then) in pairwise(its)):
             later.append(f"{feature}: {_format_seat_schedule(its)}")
+    less += _describe_worse_prices(old_prices, prices, what)
     lines = less + later
     more = len(lines) - _MAX_LISTED
     lines[_MAX_LISTED:] = [f"{more} more features: `licraft license diff FILE`"] if more > 0 else []
@@ -54,8 +66,12 @@ def preview_license_change(
     lines += islice(_warn_about_other_pools(state, new, known), _MAX_LISTED)
     lines += islice(lint_pool_license_codes(mine, today, known), _MAX_LISTED)
     lines += islice(_describe_differing_options(state, new), _MAX_LISTED)
-    lines += islice(_warn_about_similar_names(before, after), _MAX_LISTED)
-    return LicensePreview([*lines, *_new_policy_warnings(state, today, before, after)], bool(less))
+    warned = set(find_price_warnings(state.license, pool, today, key))
+    warnings = find_price_warnings(new, pool, today, key)
+    lines += islice((line for line in warnings if line not in warned), _MAX_LISTED)
+    had, has = _seats_today(before, old_prices, today), _seats_today(after, prices, today)
+    lines += islice(_warn_about_similar_names(had, has), _MAX_LISTED)
+    return LicensePreview([*lines, *_new_policy_warnings(state, had, has)], bool(less))
 
 
 def seats_in_use(state: PoolState) -> Counter[str]:
@@ -64,6 +80,50 @@ def seats_in_use(state: PoolState) -> Counter[str]:
     for server in state.servers.values():
         found.update(server.in_use)
     return found
+
+
+def _seats_today(
+    seats: Mapping[str, SeatSchedule], prices: Mapping[str, PriceSchedule], today: date
+) -> dict[str, int]:
+    """Return today's seats of each feature and product."""
+    return add_product_seats(
+        {feature: seats_on_date(plan, today) for feature, plan in seats.items()},
+        {product: prices_on_date(plan, today) for product, plan in prices.items()},
+    )
+
+
+def _describe_worse_prices(
+    before: Mapping[str, PriceSchedule], after: Mapping[str, PriceSchedule], what: str
+) -> Iterator[str]:
+    """Yield a line for each product that would cost more, or lose a price code, on some day."""
+    for product, old in before.items():
+        new, today = after.get(product, ()), old[0][0]
+        for day in sorted({day for day, _ in (*old, *new)}):
+            had, has = prices_on_date(old, day), prices_on_date(new, day)
+            if _is_worse(has, had):
+                was, now = (
+                    " or ".join(format_price(code) for code, _ in each) or "no price"
+                    for each in (had, has)
+                )
+                if day == today:
+                    yield f"{product}: {was} now; {now} with this {what}"
+                else:
+                    yield f"{product}: from {day} on, {now}; without this {what} {was}"
+                break
+
+
+def _is_worse(new: PriceCodes, old: PriceCodes) -> bool:
+    """Return whether a product's cap falls, or one of its `old` prices has no match in `new`."""
+    offered = {price for _, price in new}
+    return total_cap(new) < total_cap(old) or not all(
+        any(
+            price.paid_with == had.paid_with
+            and not (is_ever_cheaper(had, price) or levels_more(had, price))
+            and not (had.level and price.add_up > had.add_up)
+            for price in offered
+        )
+        for had in {price for _, price in old} - offered
+    )
 
 
 def _warn_about_other_pools(
@@ -109,7 +169,7 @@ def _count_seats_by_options(state: PoolState, file: LicenseFile) -> dict[str, Co
     replaced = {(code.feature, id) for code in codes for id in code.replaces or ()}
     found: dict[str, Counter[str]] = {}
     for code in codes:
-        if (code.feature, code.id) not in replaced:
+        if code.price is None and (code.feature, code.id) not in replaced:
             options = ", ".join(map("=".join, code.program_options.items())) or "no options"
             found.setdefault(code.feature, Counter())[options] += code.count
     return found
@@ -163,10 +223,7 @@ def _format_seat_schedule(plan: SeatSchedule, note: str = "") -> str:
 
 
 def _new_policy_warnings(
-    state: PoolState,
-    today: date,
-    before: Mapping[str, SeatSchedule],
-    after: Mapping[str, SeatSchedule],
+    state: PoolState, before: Mapping[str, int], after: Mapping[str, int]
 ) -> Iterator[str]:
     """Yield the policy warnings that arise only under the new license."""
     if not state.policy.number:
@@ -175,13 +232,7 @@ def _new_policy_warnings(
         policy = read_policy(state.policy.text)
     except TextError:
         return  # A newer release wrote it.
-    old, new = (
-        [
-            str(doubt)
-            for doubt in lint_policy(policy, {f: seats_on_date(p, today) for f, p in each.items()})
-        ]
-        for each in (before, after)
-    )
+    old, new = ([str(doubt) for doubt in lint_policy(policy, each)] for each in (before, after))
     for warning in new[:_MAX_LISTED]:
         if warning not in old:
             yield f"policy {state.policy.number}, {warning}"

@@ -157,20 +157,30 @@ class ProofSigner:
             _evaluate_codes_in_isolation(state, list(state.license.codes))
         ):
             by_feature.setdefault(code.feature, []).append(code)
-        found = (self._split_by_vendor_key(name, codes) for name, codes in by_feature.items())
+        needed = {
+            code.price.paid_with
+            for codes in by_feature.values()
+            for code in codes
+            if code.price and code.pool_key == state.pool_key
+        }
+        found = (
+            self._split_by_vendor_key(name, codes, pays_for_bound=name in needed)
+            for name, codes in by_feature.items()
+        )
         return [each for each in found if each is not None]
 
     def _split_by_vendor_key(
-        self, feature: str, codes: list[LicenseCode]
+        self, feature: str, codes: list[LicenseCode], *, pays_for_bound: bool
     ) -> PartlyProvableFeature | None:
         """Return how many of the feature's seats each vendor key has licensed to this pool.
 
         Return None in the usual case: one key signed all the license codes, and all of them are
-        bound to a pool key.
+        bound to a pool key. A feature without any bound seats is reported only if it
+        `pays_for_bound` price codes, whose applications expect a proof.
         """
         own, keys = self._context.state.pool_key, self._vendor_keys()
-        bound = [code for code in codes if code.pool_key == own]
-        if not bound or len(codes) == 1:
+        bound = [code for code in codes if code.pool_key == own and code.price is None]
+        if (bound and len(codes) == 1) or not (bound or pays_for_bound):
             return None
         seats: dict[str, int] = {}
         for code in bound:

@@ -159,13 +159,13 @@ def upgrade_yearly(id, years):
 def test_no_two_codes_of_a_long_chain_of_upgrades_add_up(id):
     sales = upgrade_yearly(id, 20)
     assert {seats(TODAY, *pair) for pair in combinations(sales.list_sales(), 2)} == {10}
-    assert not list(sales.review_replacement(sales.list_sales()[-1], ["version"]))
+    assert not list(sales.review_sale(sales.list_sales()[-1], ["version"]))
 
 
 def test_the_vendor_is_told_of_each_code_that_an_upgrade_has_no_room_to_name():
     sales = upgrade_yearly(64 * "x", 28)
     *earlier, last = sales.list_sales()
-    (warning,) = sales.review_replacement(last, ["version"])
+    (warning,) = sales.review_sale(last, ["version"])
     revived = [sale.code.id for sale in earlier if seats(TODAY, sale, last) > 10]
     assert revived
     assert all(id in warning for id in revived)
