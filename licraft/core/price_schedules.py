@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import date, timedelta
 from itertools import pairwise
@@ -114,14 +114,13 @@ def add_product_seats(seats: Mapping[str, int], prices: Mapping[str, PriceCodes]
     return {**seats, **affordable}
 
 
-def products_paid_with(prices: Mapping[str, PriceCodes], features: Iterable[str]) -> list[str]:
-    """Return the products that have a price in any of these counted features."""
-    counted = set(features)
-    return sorted(
-        product
-        for product, codes in prices.items()
-        if any(price.paid_with in counted for _, price in codes)
-    )
+def group_products(prices: Mapping[str, PriceCodes]) -> dict[str, list[str]]:
+    """Return the products that each counted feature pays for."""
+    found: dict[str, list[str]] = {}
+    for product, codes in prices.items():
+        for feature in dict.fromkeys(price.paid_with for _, price in codes):
+            found.setdefault(feature, []).append(product)
+    return found
 
 
 def _count_affordable(price: Price, units: int) -> int:

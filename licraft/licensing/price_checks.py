@@ -14,6 +14,7 @@ from datetime import date
 from licraft.core.license import LicenseCode, LicenseFile
 from licraft.core.license_expiry import licensed_seat_schedules, seats_on_date
 from licraft.core.price_schedules import PriceCodes, PriceSchedule, price_schedules, prices_on_date
+from licraft.core.prices import Price
 from licraft.errors import LicenseError
 from licraft.licensing.lint import suggest_spelling
 from licraft.licensing.quoting import first_of
@@ -96,11 +97,12 @@ def find_price_warnings(
 
 def _find_competing_prices(codes: PriceCodes, seen: set[str]) -> Iterator[str]:
     """Warn about a new price that was probably meant to replace an earlier one."""
-    first: dict[tuple[object, ...], tuple[LicenseCode, str]] = {}
+    first: dict[tuple[object, ...], tuple[LicenseCode, Price]] = {}
     for code, price in codes:
         terms = (price.paid_with, price.order, code.version, *code.program_options.items())
-        other, text = first.setdefault(terms, (code, price.text))
-        if text != price.text and not {code.code, other.code} <= seen:
+        other, its = first.setdefault(terms, (code, price))
+        # When a cap is reached, the next price takes over.
+        if its.cap is None and its.text != price.text and not {code.code, other.code} <= seen:
             yield (
                 f"{code.feature}: the codes {other.id} and {code.id} both set a price in "
                 f"{price.paid_with}, and {other.id} is tried first: to change a price, the new "

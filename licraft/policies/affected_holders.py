@@ -31,7 +31,7 @@ def find_denied_holders(
     """Yield (rule, holder) for each holder whom a `deny` rule of the policy would deny."""
     for holder in holders:
         rule = policy.find_access_rule(holder.feature, holder.person, at)
-        if rule is not None and not rule.is_allow_rule:
+        if rule is not None and not rule.is_allow_rule and _applies(policy, rule, holder):
             yield rule, holder
 
 
@@ -76,7 +76,11 @@ def find_affected_holders(
     limited: dict[int, list[CurrentHolder]] = defaultdict(list)
     for holder in holders:
         for rule in policy.rules_for(holder.feature):
-            if rule.verb == "limit" and rule.schedule.is_active(at):
+            if (
+                rule.verb == "limit"
+                and rule.schedule.is_active(at)
+                and _applies(policy, rule, holder)
+            ):
                 limited[id(rule)].append(holder)
     for rule in policy.rules:
         candidates = limited.get(id(rule))
@@ -84,6 +88,11 @@ def find_affected_holders(
             rule,
             list(find_holders_over_limit(rule, candidates)) if candidates else found[id(rule)],
         )
+
+
+def _applies(policy: Policy, rule: PolicyRule, holder: CurrentHolder) -> bool:
+    """Return False for units if the rule also covers their product: it then counts for that."""
+    return not (holder.product and policy.covers(rule, holder.product))
 
 
 def _get_holder_quota_key(rule: PolicyRule, holder: CurrentHolder) -> str:

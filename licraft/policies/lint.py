@@ -21,8 +21,13 @@ _NEVER = float("inf")
 _WORDS_FOR_ALL = ("all", "any", "every", "everything")
 
 
-def lint_policy(policy: Policy, seats: Mapping[str, int]) -> Iterator[PolicyIssue]:
-    """Yield a policy's errors and likely mistakes, given the licensed `seats` of each feature."""
+def lint_policy(
+    policy: Policy, seats: Mapping[str, int], products: Mapping[str, Sequence[str]] | None = None
+) -> Iterator[PolicyIssue]:
+    """Yield a policy's errors and likely mistakes, given the licensed `seats` of each feature.
+
+    `seats` includes products, and `products` lists those that each counted feature pays for.
+    """
     yield from policy.errors
     yield from policy.ambiguities
     yield from _find_unknown_features(policy, seats)
@@ -46,6 +51,8 @@ def lint_policy(policy: Policy, seats: Mapping[str, int]) -> Iterator[PolicyIssu
             closer is not None
             and not closer.is_allow_rule
             and all(e.first_allow_position > place for e in access)
+            # A rule that also covers a product does not keep it from being paid with these seats.
+            and not any(policy.covers(closer, name) for name in (products or {}).get(feature, ()))
         ):
             yield PolicyIssue(closer.line, f"nobody at all can use {feature}")
         for each in access:

@@ -217,6 +217,10 @@ class Policy:
         """Return the rules that apply to a feature, in policy order."""
         return self.index_by_feature().rules_for(feature)
 
+    def covers(self, rule: PolicyRule | None, feature: str) -> bool:
+        """Return whether one of this policy's rules applies to a feature."""
+        return any(rule is each for each in self.rules_for(feature))
+
     def index_by_feature(self, *verbs: str) -> RulesByFeature:
         """Return a cached index of each feature's rules of the given types, such as `limit`.
 

@@ -27,10 +27,11 @@ def preview_policy(
     at: datetime,
     ldap_members: Mapping[str, str] | None = None,
     seats: Mapping[str, int] | None = None,
+    products: Mapping[str, Sequence[str]] | None = None,
 ) -> PolicyPreview:
     """Return a policy's likely mistakes, and the current holders whom each rule would affect.
 
-    `seats` has the licensed seats of each feature and product; the default is from `features`.
+    `seats` and `products` are as for `lint_policy`. By default, only `features` are licensed.
     """
     ldap = LdapMembership()
     ldap.update(ldap_members or {})
@@ -48,7 +49,7 @@ def preview_policy(
     seats = seats or {view.feature: view.entitled for view in features}
     return PolicyPreview(
         policy.number,
-        [Doubt(doubt.line, doubt.detail) for doubt in lint_policy(policy, seats)],
+        [Doubt(doubt.line, doubt.detail) for doubt in lint_policy(policy, seats, products)],
         missing,
         [
             RuleEffect(rule.line, str(rule), _list_holder_names(refused))

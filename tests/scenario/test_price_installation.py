@@ -11,8 +11,10 @@ from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate
 from licraft.licensing.license_file import write_license_file
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.events import EventKind
 from licraft.schema.licenses import CodeRequest, Installed
+from licraft.schema.offline import OfflineRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
@@ -44,6 +46,14 @@ async def install(pool, *codes):
 async def add(pool, terms, **settings):
     request = CodeRequest(make_code(pool.key, **terms), **settings)
     return await pool.server("alpha").admin.changes.add_license_code(request)
+
+
+async def take(pool, feature, user="ann"):
+    status, seat = await pool.checkout(
+        "alpha", CheckoutRequest(feature, client=ClientInfo(user=user))
+    )
+    assert status == 201, seat
+    return seat
 
 
 async def pass_days(pool, days):
@@ -176,16 +186,27 @@ async def test_a_preview_warns_once_of_a_product_that_nobody_can_afford():
 
 
 async def test_a_price_code_is_reported_before_and_after_it_expires():
-    async with a_pool() as pool:
+    async with a_pool(expiry_grace_s=2 * 86_400.0) as pool:
         await install(pool, UNITS, SIM | {"expires": TODAY + 31 * DAY})
         assert alerts(pool) == []
         await pass_days(pool, 1)
         assert alerts(pool) == [
             "sim (price code): expires on 2026-12-22, in 30 days, at the end of the day (UTC)"
         ]
+        sim, units = await take(pool, "sim"), await take(pool, "units")
+        assert (sim.expires, sim.expires_in_days, units.expires) == (
+            "2026-12-22",
+            30,
+            msgspec.UNSET,
+        )
         await pass_days(pool, 31)
-        assert alerts(pool) == ["sim: expired on 2026-12-22: ask the vendor for a new code"]
+        (alert,) = alerts(pool)
+        assert alert.startswith("sim: expired on 2026-12-22: ask the vendor for a new code; check")
         assert "sim: its license expired on 2026-12-22" in license_events(pool)[-2]
+        for status in ("renewed", "lost"):
+            results = await pool.heartbeat("alpha", sim.token, units.token)
+            assert [each.status for each in results] == [status, "renewed"]
+            await pass_days(pool, 2)
 
 
 async def test_a_renewed_price_raises_no_alert_and_its_change_is_an_event():
@@ -232,6 +253,8 @@ async def test_bound_prices_need_bound_units():
         ("{limit: sim, for: everyone, each: 2}", ""),
         ("{reserve: 's*', for: everyone, seats: 4}", ""),
         ("{reserve: sim, for: everyone, seats: 5}", "total 5 seats of sim, but the license has 4"),
+        ("{allow: sim, for: ann}\n- {deny: '*', for: everyone}", ""),
+        ("{deny: units, for: everyone}", "nobody at all can use units"),
         ("{limit: simm, for: everyone, each: 2}", "the pool has no feature `simm`"),
     ],
 )
@@ -244,3 +267,26 @@ async def test_a_policy_may_name_products(rule, warning):
         assert isinstance(await admin.changes.install_policy(request), Problem) == bool(warning)
         lines = (await pool.server("alpha").license_manager.preview(file_of(pool, UNITS))).lines
         assert any(line.startswith("policy 1, line 3") for line in lines) != bool(warning)
+
+
+async def test_a_restored_pool_has_its_prices_and_counts_offline_products():
+    codes = UNITS, SIM | {"count": 2}
+    async with a_pool() as lost:
+        await install(lost, *codes)
+        alpha = lost.server("alpha")
+        assert (await alpha.take_offline(OfflineRequest("sim", "lap7", ["id.1", "board.2"])))[
+            0
+        ] == 201
+        backup = await alpha.admin.backups.create_backup()
+    async with a_pool(key=lost.key) as pool:
+        await pool.until(pool.serving)
+        admin = pool.server("alpha").admin
+        assert await admin.backups.restore(backup) is None
+        assert isinstance(await admin.changes.install_license(file_of(pool, *codes)), Installed)
+        await pool.advance(2.0)
+        await take(pool, "sim")
+        assert (await pool.checkout("alpha", CheckoutRequest("sim")))[1].cause == "cap"
+        statuses = [
+            (await pool.checkout("alpha", CheckoutRequest("units", n)))[0] for n in (51, 50)
+        ]
+        assert statuses == [409, 201]

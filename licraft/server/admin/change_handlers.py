@@ -164,8 +164,9 @@ class AdminChangeHandlers:
             {name: each.entitled for name, each in state.table.features.items()},
             current_prices(state.license, state.pool, state.pool_day, state.pool_key),
         )
+        products = self._keeper.terms.products
         found = await asyncio.to_thread(
-            lambda: [str(doubt) for doubt in lint_policy(policy, seats)]
+            lambda: [str(doubt) for doubt in lint_policy(policy, seats, products)]
         )
         found += map(str, self._rules.find_unsupported_rules(policy))
         groups = await self.ldap.read_new_groups(policy)

@@ -6,7 +6,7 @@ import asyncio
 from datetime import UTC, datetime
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.price_schedules import add_product_seats, current_prices
+from licraft.core.price_schedules import add_product_seats, current_prices, group_products
 from licraft.errors import TextError
 from licraft.policies.policy import read_policy
 from licraft.policies.preview import preview_policy
@@ -55,7 +55,14 @@ class PolicyPreviewer:
             prices = current_prices(state.license, state.pool, state.pool_day, state.pool_key)
             seats = add_product_seats({view.feature: view.entitled for view in features}, prices)
             found = await asyncio.to_thread(
-                preview_policy, policy, features, pager, now, groups.members, seats
+                preview_policy,
+                policy,
+                features,
+                pager,
+                now,
+                groups.members,
+                seats,
+                group_products(prices),
             )
             found.doubts += (Doubt(each.line, each.detail) for each in groups.warnings)
             return found

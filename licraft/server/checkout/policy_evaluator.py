@@ -230,7 +230,7 @@ class PolicyEvaluator:
         at = self._pool_time() if at_s is None else to_utc_datetime(at_s)
         person = self._make_policy_client(_make_cache_key(feature, client))
         rule = self.current.find_access_rule(feature, person, at)
-        return None if any(rule is each for each in self.current.rules_for(product)) else denial
+        return None if self.current.covers(rule, product) else denial
 
     def _make_policy_client(self, key: _CacheKey) -> PolicyClient:
         _, user, host, address, project, app, display = key

@@ -108,7 +108,7 @@ class ResponseBuilder:
         code = price.code
         if code.version or price.options:
             response.version, response.options = code.version, price.options
-        soon = self._licenses.expiry.upcoming_expiry(product.feature)
+        soon = self._licenses.expiry.upcoming_price_expiry(product.feature)
         if (
             soon is not None
             and soon.day == code.expires

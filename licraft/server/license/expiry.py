@@ -29,11 +29,10 @@ from licraft.core.license_expiry import (
     last_day_with_current_seats,
 )
 from licraft.core.price_schedules import (
-    PriceCodes,
     find_expiring_prices,
     find_invalid_products,
+    group_products,
     price_schedules,
-    products_paid_with,
 )
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import HeartbeatAnswer, HeartbeatRequest, HeartbeatResult
@@ -60,8 +59,7 @@ class ExpiryMonitor:
         self._expiring_prices: dict[str, UpcomingExpiry] = {}
         self._expired: dict[str, date] = {}
         self._logged: set[tuple[str, date, int]] = set()
-        self._prices: dict[str, PriceCodes] = {}
-        """The price codes of each product that are valid today."""
+        self._products: dict[str, list[str]] = {}
         self.invalid_products: list[FeatureSeats] = []
         """The features that have only price codes, none of which is valid."""
         self._codes_of_renewed_features: dict[str, tuple[LicenseCode, ...]] = {}
@@ -82,7 +80,7 @@ class ExpiryMonitor:
         today, codes = state.pool_day, state.license.codes
         schedules = price_schedules(*which)
         self._expiring_prices = find_expiring_prices(schedules, today)
-        self._prices = {product: schedule[0][1] for product, schedule in schedules.items()}
+        self._products = group_products({name: plan[0][1] for name, plan in schedules.items()})
         self.invalid_products = find_invalid_products(*which)
         later = {code.feature for code in codes if code.starts and code.starts > today}
         renewed = tuple(code for code in codes if code.feature in later)
@@ -151,7 +149,10 @@ class ExpiryMonitor:
         lost: dict[int, HeartbeatResult] = {}
         for index, token in enumerate(request.tokens):
             fields = mint.verify(token)
-            if fields is not None and self.is_past_grace(fields.feature):
+            if fields is not None and (
+                self.is_past_grace(fields.feature)
+                or (fields.product is not None and self.is_past_grace(fields.product.feature))
+            ):
                 lost[index] = HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
         if not lost:
             return renew(request)
@@ -169,7 +170,7 @@ class ExpiryMonitor:
 
     def _describe_affected_products(self, features: Iterable[str]) -> str:
         """Return the end of an alert's text: the products that are paid with these features."""
-        products = products_paid_with(self._prices, features)
+        products = sorted({name for each in features for name in self._products.get(each, ())})
         return f"; this also affects {format_truncated_list(products)}" if products else ""
 
     def _expiring_alerts(self, soon: Iterable[UpcomingExpiry]) -> list[Concern]:

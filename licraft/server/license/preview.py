@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping
 from datetime import date, timedelta
 from itertools import islice, pairwise
+from typing import NamedTuple
 
 from licraft.core.license import CodeStatus, LicenseFile, license_code_statuses
 from licraft.core.license_expiry import SeatSchedule, licensed_seat_schedules, seats_on_date
@@ -14,6 +15,7 @@ from licraft.core.price_schedules import (
     PriceCodes,
     PriceSchedule,
     add_product_seats,
+    group_products,
     price_schedules,
     prices_on_date,
     total_cap,
@@ -33,6 +35,13 @@ _MAX_LISTED = 20
 """The maximum number of items that are listed individually."""
 _MAX_SCHEDULE_STEPS = 4
 _MAX_OPTION_SETS = 5
+
+
+class _Licensed(NamedTuple):
+    """The seats of each feature and product, and the products of each counted feature."""
+
+    seats: Mapping[str, int]
+    products: Mapping[str, list[str]]
 
 
 def preview_license_change(
@@ -69,8 +78,8 @@ def preview_license_change(
     warned = set(find_price_warnings(state.license, pool, today, key))
     warnings = find_price_warnings(new, pool, today, key)
     lines += islice((line for line in warnings if line not in warned), _MAX_LISTED)
-    had, has = _seats_today(before, old_prices, today), _seats_today(after, prices, today)
-    lines += islice(_warn_about_similar_names(had, has), _MAX_LISTED)
+    had, has = _licensed_today(before, old_prices, today), _licensed_today(after, prices, today)
+    lines += islice(_warn_about_similar_names(had.seats, has.seats), _MAX_LISTED)
     return LicensePreview([*lines, *_new_policy_warnings(state, had, has)], bool(less))
 
 
@@ -82,14 +91,12 @@ def seats_in_use(state: PoolState) -> Counter[str]:
     return found
 
 
-def _seats_today(
+def _licensed_today(
     seats: Mapping[str, SeatSchedule], prices: Mapping[str, PriceSchedule], today: date
-) -> dict[str, int]:
-    """Return today's seats of each feature and product."""
-    return add_product_seats(
-        {feature: seats_on_date(plan, today) for feature, plan in seats.items()},
-        {product: prices_on_date(plan, today) for product, plan in prices.items()},
-    )
+) -> _Licensed:
+    own = {feature: seats_on_date(plan, today) for feature, plan in seats.items()}
+    valid = {product: prices_on_date(plan, today) for product, plan in prices.items()}
+    return _Licensed(add_product_seats(own, valid), group_products(valid))
 
 
 def _describe_worse_prices(
@@ -222,9 +229,7 @@ def _format_seat_schedule(plan: SeatSchedule, note: str = "") -> str:
     return "".join(map("".join, zip(numbers, [*days, ""], strict=False))) + more
 
 
-def _new_policy_warnings(
-    state: PoolState, before: Mapping[str, int], after: Mapping[str, int]
-) -> Iterator[str]:
+def _new_policy_warnings(state: PoolState, before: _Licensed, after: _Licensed) -> Iterator[str]:
     """Yield the policy warnings that arise only under the new license."""
     if not state.policy.number:
         return
@@ -232,7 +237,7 @@ def _new_policy_warnings(
         policy = read_policy(state.policy.text)
     except TextError:
         return  # A newer release wrote it.
-    old, new = ([str(doubt) for doubt in lint_policy(policy, each)] for each in (before, after))
+    old, new = ([str(doubt) for doubt in lint_policy(policy, *each)] for each in (before, after))
     for warning in new[:_MAX_LISTED]:
         if warning not in old:
             yield f"policy {state.policy.number}, {warning}"
