@@ -56,6 +56,7 @@ class HealthMonitor:
         self.slow_disk = False
         self._up = self._has_been_up = False
         self._lags = False
+        self._logged_reason = ""
         """Whether the last probe took too long even though there is a leader."""
 
     def record_round_trip(self, proposed_s: float) -> None:
@@ -161,8 +162,11 @@ class HealthMonitor:
         return status.leader == self._context.name or status.leader in status.connected
 
     def _set_lagging(self, lags: bool) -> None:
-        lagged, self._lags = self._lags, lags
-        if lags and not lagged and (reason := self.out_of_service_reason()):
+        self._lags = lags
+        # A slow disk may at first look like any other delay.
+        logged, reason = self._logged_reason, self.out_of_service_reason() if lags else ""
+        self._logged_reason = reason
+        if reason and reason != logged:
             log.warning("%s stops renewing its lease because %s", self._context.name, reason)
 
     def _step_down_reason(self, status: EngineStatus, *, withholds: bool) -> str:
