@@ -264,7 +264,14 @@ class AdmissionController:
         )
         demand = self._claimer.required_claim(request, wanted, claim_id) if has_quota else None
         may_linger = takes and shares and not (is_plain or instead_of or seats.excess_seats)
-        linger_group = self._find_linger_group(request, demand) if may_linger else ""
+        linger_group = (
+            self._modes.lingering.linger_group(feature, request.client, product)
+            if may_linger
+            else ""
+        )
+        is_over_quota = bool(linger_group) and self._is_over_quota(request, demand)
+        if is_over_quota:
+            linger_group = ""
         groups = tuple(group for group in (share_group, linger_group) if group)
         if takes and demand is None and not groups:
             return TAKE_UNUSED_PLAN
@@ -279,26 +286,16 @@ class AdmissionController:
             old = None
         offers = tuple(offer for group in groups for offer in self._modes.offers.peer_offers(group))
         freed = 0 if demand is None else self._claimer.seats_freed_by(request, demand, old)
-        return GrantPlan(does, old, demand, takes, groups, offers, share_group, freed)
-
-    def _find_linger_group(self, request: CheckoutRequest, demand: QuotaDemand | None) -> str:
-        """Return the key under which recently checked-in seats are kept for this client.
-
-        Such seats "linger" so that the same user and machine can reuse them. Return "" if one of
-        the client's quotas is already exceeded.
-        """
-        group = self._modes.lingering.linger_group(
-            request.feature, request.client, product_of(request)
+        return GrantPlan(
+            does, old, demand, takes, groups, offers, share_group, freed, is_over_quota
         )
-        if (
-            group
-            and demand
-            and self._claimer.predict_denial(
-                structs.replace(request, count=0), replace(demand, product=None)
-            )
-        ):
-            return ""
-        return group
+
+    def _is_over_quota(self, request: CheckoutRequest, demand: QuotaDemand | None) -> bool:
+        """Return whether a quota is already exceeded, so that even lingering seats cannot help."""
+        if demand is None:
+            return False
+        nothing = structs.replace(request, count=0)
+        return self._claimer.predict_denial(nothing, replace(demand, product=None)) is not None
 
     def _find_replaceable_checkout(self, token: str) -> LedgerCheckout | None:
         """Return the checkout that `token` identifies, if a new request may take its seats.

@@ -84,6 +84,8 @@ class GrantPlan:
 
     It is reduced by the seats that earlier parts of the same request are about to claim.
     """
+    is_over_quota: bool = False
+    """Whether `groups` leaves out lingering seats only because a quota is exceeded right now."""
 
     def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
         """Return `demand` if it is all that sets the request apart from a plain one.

@@ -88,7 +88,8 @@ class QuotaChecker:
         names = tuple(name for name, _, _, _ in limits)
         for name, reason, fits, seats in limits:
             if not fits(seats):
-                return QuotaCheckResult((name,), (name, seats), reason)
+                # A request that has lost its groups must notice when the excess is gone.
+                return QuotaCheckResult((name,), (name, seats, plan.is_over_quota), reason)
         for name, _, fits, seats in limits:
             if seats and not fits(seats + self._quota_waiters.seats_ahead(name, order, fits)):
                 # The earlier request may turn out to be blocked, so keep this request's position on
