@@ -561,9 +561,11 @@ async def install_signed(pool, *codes):
     """Install codes that are bound to the pool's key, each given as (vendor key, fields)."""
     bound, keys = pool.server(pool.leader).state.pool_key, [pool.key.public, CUSTOMER.public]
     parsed = [read_code(make_code(key, pool_key=bound, **fields), keys) for key, fields in codes]
+    for name in pool.names:
+        pool.server(name).license_manager.reload(keys)
     pool.sequence += 1
     text = write_license_file(None, pool.sequence, parsed)
-    answer = await pool.server(pool.leader).admin.changes.install_license(text)
+    answer = await pool.server(pool.leader).admin.changes.install_license(text, alone=True)
     assert not isinstance(answer, Problem), answer
     await pool.advance(1.0)
 
@@ -580,7 +582,7 @@ async def take_proved(pool, verifier, feature, user="ann"):
 
 @pytest.mark.parametrize("level", ["", "user"])
 async def test_only_the_vendors_own_price_and_units_get_a_proof(level):
-    async with InProcessPool(ttl_s=TTL_S, more_keys=[CUSTOMER.public]) as pool:
+    async with InProcessPool(ttl_s=TTL_S) as pool:
         price = {"feature": "sim", "paid_with": "units", "level": level}
         await install_signed(
             pool,
@@ -656,7 +658,7 @@ async def test_a_booking_holds_units_and_caps_for_its_steps(pool):
         return {each.name: each.paid.count for each in view.features}
 
     async with pool:
-        await pool.install({"units": 60}, prices=[CAPPED, SOLVE])
+        await pool.install({"units": 300}, prices=[CAPPED, SOLVE])
         await pool.server("beta").book(
             BookingRequest("4711", {"mesh": 2, "solve": 4}, 3600.0, client=owner)
         )
