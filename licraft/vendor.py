@@ -16,6 +16,12 @@ license code for each sale:
 >>> cad = make_code(key, feature="cad", count=100, expires=date(2027, 12, 31), pool="acme")
 >>> sim = make_code(key, feature="sim", count=5, id="order-4711-2", options={"module": "flow"})
 
+A price code sells a product for seats of another feature, its units:
+
+>>> flow = make_code(key, feature="flow", paid_with="cad", price="1:5,4:8", level="user,host")
+>>> read_code(flow, [key.public]).price.units_for(3)
+8
+
 A license code is one line of text that can be sent by email. A license file contains several codes
 and a sequence number, which must increase with each new file for a pool:
 
