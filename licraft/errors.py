@@ -134,7 +134,7 @@ class Denied(ClientError):
     """The pool denied the request. Attributes that the response did not provide are None."""
 
     feature: str | None = None
-    """The requested feature, or None for a multi-feature checkout."""
+    """The requested feature (the first, with alternatives); None for a multi-feature checkout."""
     count: int | None = None
     """The number of seats that were requested."""
     in_use: int | None = None

@@ -1,4 +1,4 @@
-"""The pytest fixture `licraft_pool`, a real license server for testing licensed applications.
+"""pytest fixtures that run a real license server, for testing licensed applications.
 
 pytest loads this plugin automatically wherever licraft is installed, so keep its imports light.
 """
@@ -8,15 +8,20 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 import pytest
+
+if TYPE_CHECKING:
+    from licraft.testing import PriceCode
 
 
 @dataclass(frozen=True)
 class LicensePool:
-    """A running single-server pool with 100 seats of `cad`, 50 of `sim` and 20 of `render`."""
+    """A running single-server pool, by default with 100 `cad`, 50 `sim` and 20 `render` seats."""
 
     urls: list[str]
     """The server URLs to pass to `Client`."""
@@ -28,8 +33,35 @@ class LicensePool:
 @pytest.fixture(scope="session")
 def licraft_pool() -> Iterator[LicensePool]:
     """Run one license server for the whole test session. Its checkouts have a TTL of 6 s."""
+    with _run_server({}) as pool:
+        yield pool
+
+
+@pytest.fixture(scope="session")
+def licraft_pool_factory() -> Iterator[Callable[..., LicensePool]]:
+    """Return a function that starts a server like `licraft_pool`, with a license of your choice.
+
+        pool = licraft_pool_factory({"units": 100}, prices=[PriceCode("sim", "units", 25)])
+
+    Each call starts another server, which runs until the end of the test session.
+    """
+    with ExitStack() as servers:
+
+        def start(seats: Mapping[str, int], prices: Sequence[PriceCode] = ()) -> LicensePool:
+            pool = servers.enter_context(_run_server(seats))
+            if prices:
+                from licraft.testing.demo_pool import add_price_codes
+
+                add_price_codes(pool.urls, pool.vendor_key, prices)
+            return pool
+
+        yield start
+
+
+@contextmanager
+def _run_server(seats: Mapping[str, int]) -> Iterator[LicensePool]:
     command = [sys.executable, "-m", "licraft", "demo", "--servers", "1", "--port", "0"]
-    command += ["--ttl", "6s", "--json"]
+    command += ["--ttl", "6s", "--json", *(f"--feature={name}={n}" for name, n in seats.items())]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:

@@ -63,6 +63,7 @@ from licraft.errors import (
     SeatLost,
     UnknownFeature,
 )
+from licraft.schema.checkouts import FeatureCount
 
 # The application decides whether this package's log messages are shown.
 logging.getLogger("licraft").addHandler(logging.NullHandler())
@@ -75,6 +76,7 @@ __all__ = [
     "ClientError",
     "Clock",
     "Denied",
+    "FeatureCount",
     "InvalidRequest",
     "LicenseError",
     "LicraftError",

@@ -19,7 +19,7 @@ from licraft.schema.checkouts import (
     CheckoutsRequest,
     ClientInfo,
 )
-from licraft.schema.fields import MAX_WAIT_S
+from licraft.schema.fields import MAX_ALTERNATIVES, MAX_WAIT_S
 
 Wish = Union[CheckoutRequest, CheckoutsRequest]
 """A checkout request for either one feature or several."""
@@ -39,14 +39,33 @@ def build_single_feature_request(
     info: ClientInfo,
     waits: str = "wait",
     options: Sequence[str] = (),
+    alternatives: Sequence[str] | None = None,
 ) -> CheckoutRequest:
     """Build a single-feature checkout request. Raises InvalidRequest, naming the invalid argument.
 
     `waits` is the name under which the caller received `wait`, for use in error messages.
     `options` are `NAME=VALUE` strings.
     """
-    fields = {"feature": feature, "count": count, "version": version, "id": id}
+    fields: dict[str, Any] = {"feature": feature, "count": count, "version": version, "id": id}
+    if alternatives is not None and (others := _distinct_alternatives(feature, alternatives)):
+        fields["alternatives"] = others
     return _build_checkout_request(fields, wait, info, waits, options, CheckoutRequest)
+
+
+def _distinct_alternatives(feature: str, alternatives: object) -> list[str]:
+    if (
+        isinstance(alternatives, str)
+        or not isinstance(alternatives, Sequence)
+        or not all(isinstance(name, str) for name in alternatives)
+    ):
+        expected = 'a list of feature names, such as ["lite"]'
+        text = f"alternatives: expected {expected}, found {alternatives!r}"
+        raise InvalidRequest(text, "invalid_request")
+    others = [name for name in dict.fromkeys(alternatives) if name != feature]
+    if len(others) > MAX_ALTERNATIVES:
+        text = f"alternatives: expected at most {MAX_ALTERNATIVES}, found {len(others)}"
+        raise InvalidRequest(text, "invalid_request")
+    return others
 
 
 def build_multi_feature_request(
@@ -100,6 +119,18 @@ def requested_seat_counts(asked: Wish) -> dict[str, int]:
     return asked.features
 
 
+def list_choices(asked: CheckoutRequest) -> list[str]:
+    """Return the features of which a request asks for one, in order of preference."""
+    return [asked.feature, *(asked.alternatives or ())]
+
+
+def acceptable_seat_counts(asked: Wish) -> dict[str, int]:
+    """Return the number of seats for each feature that may be granted, including alternatives."""
+    if isinstance(asked, CheckoutRequest):
+        return dict.fromkeys(list_choices(asked), asked.count)
+    return asked.features
+
+
 def required_terms(asked: Wish) -> RequiredTerms:
     """Return the version and options that a request asks for."""
     return RequiredTerms(asked.version, asked.options or ())
@@ -125,9 +156,12 @@ def is_valid_grant(granted: list[Authorization], asked: Wish) -> bool:
 
     It must match the request, and have plausible TTLs, heartbeat intervals and checkout tokens.
     """
+    wanted = requested_seat_counts(asked)
+    if isinstance(asked, CheckoutRequest) and granted and granted[0].feature in list_choices(asked):
+        wanted = {granted[0].feature: asked.count}
     return (
-        len(granted) == len(requested_seat_counts(asked))
-        and {each.feature: each.count for each in granted} == requested_seat_counts(asked)
+        len(granted) == len(wanted)
+        and {each.feature: each.count for each in granted} == wanted
         and all(
             0 < each.ttl <= MAX_TTL_S and each.heartbeat > 0 and each.token != ""
             for each in granted

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from licraft.client.proof import VendorKey
 from licraft.client.sync_client import Client, Seat
@@ -24,6 +24,7 @@ def seat(
     grace: float = 0.0,
     vendor_key: VendorKey = None,
     options: Mapping[str, str] | None = None,
+    alternatives: Sequence[str] | None = None,
 ) -> Seat:
     """Check out a seat, like `Client.checkout`, from the servers listed in LICRAFT_SERVERS.
 
@@ -39,5 +40,13 @@ def seat(
     asked = (*site, str(vendor_key))
     client = _clients.get(asked) or _clients.setdefault(asked, Client(vendor_key=vendor_key))
     return client.checkout(
-        feature, count, wait, version, on_lost=on_lost, grace=grace, shared=True, options=options
+        feature,
+        count,
+        wait,
+        version,
+        on_lost=on_lost,
+        grace=grace,
+        shared=True,
+        options=options,
+        alternatives=alternatives,
     )

@@ -42,6 +42,7 @@ from licraft.client._callbacks import (
     report_callback_error,
     warn_at_call_site,
 )
+from licraft.client._checkout_requests import acceptable_seat_counts
 from licraft.client._client_info import build_client_info
 from licraft.client._release_methods import AsyncSeatReleaseMethods
 from licraft.client._shared_checkouts import SharedCheckouts
@@ -285,6 +286,7 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         on_asked: Callable[[AsyncSeat, str, str], object] | None = None,
         on_ending: Callable[[AsyncSeat, float], object] | None = None,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> AwaitableCheckout[AsyncSeat]:
         """Check out seats of a feature. `await` the result for an `AsyncSeat`, or use `async with`.
 
@@ -299,8 +301,10 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             tell = on_waiting and partial(
                 self._dispatch_callback, on_waiting, context=copy_context()
             )
-            with report_queue_position(self, [feature], tell):
-                hold = await self.acquire(feature, count, wait, version, id, grace, shared, options)
+            with report_queue_position(self, [feature], tell, alternatives):
+                hold = await self.acquire(
+                    feature, count, wait, version, id, grace, shared, options, alternatives
+                )
             seat = AsyncSeat(self, hold, place)
             seat._register_callbacks(self._seats_with_callbacks, self._dispatch_callback, callbacks)
             return seat
@@ -355,9 +359,10 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         wait: float = 0.0,
         version: str | None = None,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Awaitable[T]]]:
         """Return a decorator that holds seats during each call of a coroutine function."""
-        return with_async_seat(self, feature, count, wait, version, options)
+        return with_async_seat(self, feature, count, wait, version, options, alternatives)
 
     async def acquire(
         self,
@@ -369,14 +374,22 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         grace: float = 0.0,
         shared: bool = False,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> HeldCheckout:
         """Check out seats and start renewing them. This is the low-level basis of `checkout`."""
         required = encode_options(options)
         request = build_single_feature_request(
-            feature, count, wait, version, id, self.info, options=required
+            feature,
+            count,
+            wait,
+            version,
+            id,
+            self.info,
+            options=required,
+            alternatives=alternatives,
         )
         if shared:
-            what = feature, count, version, id, required
+            what = feature, count, version, id, required, tuple(request.alternatives or ())
             return await self._sharing.get_or_check_out(
                 what, wait, lambda: self._check_out_and_start_renewing(request, grace)
             )
@@ -423,6 +436,8 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         caller cannot leak a seat.
         """
         self._ensure_open()
+        wanted = requested_seat_counts(request)
+        # A running application keeps its feature, so these requests name no alternatives.
         reacquire_requests = {
             feature: build_single_feature_request(
                 feature,
@@ -434,9 +449,9 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
                 "grace",
                 request.options or (),
             )
-            for feature, count in requested_seat_counts(request).items()
+            for feature, count in acceptable_seat_counts(request).items()
         }
-        if len(self._keeper) + len(self._checkout_tasks) + len(reacquire_requests) > MAX_SEATS:
+        if len(self._keeper) + len(self._checkout_tasks) + len(wanted) > MAX_SEATS:
             raise LimitReached(f"this client already holds {MAX_SEATS} seats", "limit_reached")
         # Use a separate task, so that closing the client can cancel it. Run it in a clean context,
         # because the connections that it opens are shared by all checkouts.

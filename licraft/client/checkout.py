@@ -22,6 +22,9 @@ and firewalls close connections that are idle for a minute. The request reports 
 already waited, which preserves its queue position, even on another server or after a server
 restart. While it waits, the client checks every 20 s that the server still responds.
 
+Alternatives. A request may name further features, and the server grants the first that is
+available. A server of an earlier release is asked for one after another (see `_alternatives`).
+
 Load balancers. At a URL that is not known to be direct (see `servers`), a request that failed is
 repeated a few times after the other URLs have been tried, and a silent one is hedged (see
 `checkout_hedging`). If an earlier request may have been executed, later ones are marked as a
@@ -41,23 +44,25 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from licraft.client._alternatives import FeatureRotation
 from licraft.client._checkout_requests import TEMPORARY_DENIALS as TEMPORARY_DENIALS
 from licraft.client._checkout_requests import (
     RequestT as RequestT,  # programs import these from here
 )
 from licraft.client._checkout_requests import Wish as Wish
 from licraft.client._checkout_requests import (
-    build_multi_feature_request as build_multi_feature_request,
-)
-from licraft.client._checkout_requests import (
-    build_single_feature_request as build_single_feature_request,
-)
-from licraft.client._checkout_requests import (
+    acceptable_seat_counts,
     extract_checkouts,
     is_valid_grant,
     rejects_field,
     required_terms,
     response_type_for,
+)
+from licraft.client._checkout_requests import (
+    build_multi_feature_request as build_multi_feature_request,
+)
+from licraft.client._checkout_requests import (
+    build_single_feature_request as build_single_feature_request,
 )
 from licraft.client._checkout_requests import requested_seat_counts as requested_seat_counts
 from licraft.client.answers import RetryableFailure, build_unavailable_error, classify_response
@@ -127,6 +132,7 @@ class _PendingCheckout(Struct):
     tried: set[str] = set()
     refusals: dict[str, RetryableFailure] = {}
     older: set[str] = set()  # servers that reject `_NEWER_FIELDS`
+    rotations: dict[str, FeatureRotation] = {}  # for the servers that reject `alternatives`
     maybe_executed: set[str] = set()
     repeats: dict[str, int] = {}
     to_repeat: list[str] = []
@@ -166,12 +172,26 @@ class _PendingCheckout(Struct):
         """
         if url not in self.asked:
             self.assign_id(url, self.request.id or str(uuid4()))
-        return _strip_newer_fields(self.asked[url]) if url in self.older else self.asked[url]
+        asked = self.asked[url]
+        if url in self.rotations:
+            asked = replace(asked, feature=self.rotations[url].feature, alternatives=UNSET)
+        return _strip_newer_fields(asked) if url in self.older else asked
 
     def assign_id(self, url: str, id: str) -> None:
         """Set the ID, and a nonce to go with it, for further requests to `url`."""
         nonce = self.proofs.make_nonce(self.nonce_cache_key(url)) if self.proofs else None
         self.asked[url] = replace(self.request, id=id, nonce=nonce)
+
+    def skip_feature(self, url: str, denial: NotLicensed) -> None:
+        """Go on to the next alternative, after `url` granted seats without the required options.
+
+        Raise `denial` if there is no alternative.
+        """
+        if url not in self.rotations:
+            raise denial
+        self.rotations[url].advance(denial, self.remaining_wait_s())
+        # The old ID is in use until the checkin of those seats arrives.
+        self.assign_id(url, str(uuid4()))
 
     def nonce_cache_key(self, url: str) -> str:
         """Return the cache key for the nonce that is sent to the server at `url`.
@@ -401,9 +421,13 @@ class CheckoutRequester:
                         continue
                     return None
                 if not isinstance(granted, LicraftError):
-                    holds = await self._accept_grant(
-                        wish, url, extract_checkouts(granted), outcome.sent_at
-                    )
+                    try:
+                        holds = await self._accept_grant(
+                            wish, url, extract_checkouts(granted), outcome.sent_at
+                        )
+                    except NotLicensed as denial:
+                        wish.skip_feature(url, denial)
+                        continue
                     if holds is None:
                         wish.unheard.pop(url, None)
                     return holds
@@ -446,12 +470,20 @@ class CheckoutRequester:
         if rejects_field(denial, "options") and wish.asked[url].options:
             wish.asked[url].options = UNSET  # `_accept_grant` checks the granted options.
             return True
+        asked = wish.request_for_server(url)
+        names_others = isinstance(asked, CheckoutRequest) and asked.alternatives
+        if names_others and rejects_field(denial, "alternatives"):
+            wish.rotations[url] = FeatureRotation(list(acceptable_seat_counts(asked)))
+            return True
         if isinstance(denial, Denied):
             if denial.code == "not_found":
                 wish.record_failure(_describe_missing_endpoint(url, wish.request))
                 return False
             if isinstance(wish.request, CheckoutRequest):
                 denial.feature, denial.count = wish.request.feature, wish.request.count
+        if url in wish.rotations:
+            wish.rotations[url].advance(denial, wish.remaining_wait_s())
+            return True
         if isinstance(denial, TEMPORARY_DENIALS) and attempt.should_keep_waiting():
             wish.repeats.pop(url, None)
             if self._routes.is_indirect(url):  # The next slice may reach a newer server.
@@ -604,6 +636,8 @@ class CheckoutRequester:
         ) -> Coroutine[Any, Any, ReceivedResponse | NoResponse]:
             waited, retry = wish.reported_wait_s(url), is_retry or UNSET
             named = replace(wish.request_for_server(url), waited=waited, retry=retry)
+            if url in wish.rotations:
+                wait_s = min(wait_s, wish.rotations[url].wait_s)
             return self._post_checkout_request(url, named, wait_s, gate)
 
         if self._routes.is_direct(url):

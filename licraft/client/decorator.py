@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Any, Protocol, TypeVar
 
@@ -25,6 +25,7 @@ class _SupportsCheckout(Protocol):
         version: str | None,
         *,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> AbstractContextManager[object]: ...
 
 
@@ -39,6 +40,7 @@ class _SupportsAsyncCheckout(Protocol):
         version: str | None,
         *,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> AbstractAsyncContextManager[object]: ...
 
 
@@ -49,9 +51,11 @@ def with_seat(
     wait: float,
     version: str | None,
     options: Mapping[str, str] | None = None,
+    alternatives: Sequence[str] | None = None,
 ) -> Callable[[Callable[P, T]], Callable[P, T]]:
     """Return a decorator that checks out seats for each call of a regular function."""
     _reject_missing_feature_name(feature)
+    newer = given_arguments(options=options, alternatives=alternatives)
 
     def decorate(function: Callable[P, T]) -> Callable[P, T]:
         _reject_generator(function)
@@ -60,7 +64,7 @@ def with_seat(
 
         @functools.wraps(function)
         def called(*args: P.args, **kwargs: P.kwargs) -> T:
-            with client.checkout(feature, count, wait, version, **options_argument(options)):
+            with client.checkout(feature, count, wait, version, **newer):
                 return function(*args, **kwargs)
 
         return called
@@ -75,9 +79,11 @@ def with_async_seat(
     wait: float,
     version: str | None,
     options: Mapping[str, str] | None = None,
+    alternatives: Sequence[str] | None = None,
 ) -> Callable[[Callable[P, Awaitable[T]]], Callable[P, Awaitable[T]]]:
     """Return a decorator that checks out seats for each call of a coroutine function."""
     _reject_missing_feature_name(feature)
+    newer = given_arguments(options=options, alternatives=alternatives)
 
     def decorate(function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
         _reject_generator(function)
@@ -87,7 +93,7 @@ def with_async_seat(
 
         @functools.wraps(function)
         async def called(*args: P.args, **kwargs: P.kwargs) -> T:
-            async with client.checkout(feature, count, wait, version, **options_argument(options)):
+            async with client.checkout(feature, count, wait, version, **newer):
                 return await function(*args, **kwargs)
 
         return called
@@ -95,9 +101,9 @@ def with_async_seat(
     return decorate
 
 
-def options_argument(options: Mapping[str, str] | None) -> dict[str, Any]:
-    """Return `options` as a keyword argument, if set: a subclass's `checkout` may predate it."""
-    return {} if options is None else {"options": options}
+def given_arguments(**arguments: object) -> dict[str, Any]:
+    """Return the keyword arguments that are set: a subclass's `checkout` may predate the others."""
+    return {name: value for name, value in arguments.items() if value is not None}
 
 
 def _reject_missing_feature_name(feature: object) -> None:

@@ -208,6 +208,7 @@ class OfflineSeatManager:
             ServerList(0, []),
             version=ticket.version or UNSET,
             options=ticket.options,
+            paid=saved.paid or UNSET,
         )
         if self._proofs and (fault := self._proofs.verify_offline_seat(saved, granted, required)):
             return fault
@@ -392,7 +393,7 @@ class OfflineSeatManager:
         NotLicensed if the seats do not have the required options.
         """
         ticket = parse_ticket(answer.ticket)[0]
-        saved = replace(asked, ticket=ticket, signed=answer.ticket)
+        saved = replace(asked, ticket=ticket, signed=answer.ticket, paid=answer.paid or None)
         if self._proofs and (fault := self._proofs.verify_offline_seat(saved, required=required)):
             raise NotProved(f"the offline seat of {ticket.feature} {fault}", NOT_PROVED)
         if not self._proofs:
@@ -648,7 +649,9 @@ def _to_offline_seat(saved: SavedSeat) -> OfflineSeat:
     The expiry time is given by this machine's wall clock.
     """
     ticket = saved.ticket
-    return OfflineSeat(ticket.id, ticket.feature, ticket.count, saved.until, saved.signed)
+    return OfflineSeat(
+        ticket.id, ticket.feature, ticket.count, saved.until, saved.signed, saved.paid or UNSET
+    )
 
 
 # Names that earlier releases exported.

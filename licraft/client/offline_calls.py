@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from licraft.client._checkout_requests import required_terms
+from licraft.client._checkout_requests import list_choices, required_terms
 from licraft.client._typing import OfflineSeat
 from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
 from licraft.client.checkout import CheckoutRequester, Wish, requested_seat_counts
@@ -25,8 +25,9 @@ from licraft.client.proof import LicenseProofVerifier
 from licraft.client.seats import HeldCheckout
 from licraft.client.servers import ServerSelector
 from licraft.client.tasks import end
-from licraft.errors import PoolUnavailable
+from licraft.errors import Denied, NotProved, PoolUnavailable
 from licraft.offline.storage_directory import has_interrupted_operations, has_offline_seats
+from licraft.schema.checkouts import CheckoutRequest
 
 RECOVERY_RETRY_S = 60.0
 """The delay between attempts to complete interrupted offline operations."""
@@ -148,6 +149,8 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         here: list[HeldCheckout] = []
         why = ""
         if request.booking is UNSET and has_offline_seats():
+            if isinstance(request, CheckoutRequest) and request.alternatives:
+                return await self._check_out_best_choice(request)
             here, why = await self._get_offline_seat_manager().check_out_locally(
                 requested_seat_counts(request), required_terms(request)
             )
@@ -166,6 +169,33 @@ class AsyncOfflineMethods(AsyncAdminMethods):
         except BaseException:
             self._get_offline_seat_manager().release_locks([hold.token for hold in here])
             raise
+
+    async def _check_out_best_choice(self, request: CheckoutRequest) -> list[HeldCheckout]:
+        """Check out the most preferred feature that this machine or the pool has seats of."""
+        manager, choices, faults = self._get_offline_seat_manager(), list_choices(request), []
+        for feature in choices:
+            here, why = await manager.check_out_locally(
+                {feature: request.count}, required_terms(request)
+            )
+            if here:
+                break
+            faults.append(why)
+        else:
+            return await self._check_out_online(request, "; ".join(filter(None, faults)))
+        better = choices[: choices.index(feature)]
+        if not better:
+            return here
+        try:
+            found = await self._check_out_online(
+                replace(request, alternatives=better[1:] or UNSET, wait=0.0), ""
+            )
+        except (Denied, NotProved, PoolUnavailable):
+            return here
+        except BaseException:
+            manager.release_locks([here[0].token])
+            raise
+        manager.release_locks([here[0].token])
+        return found
 
     async def _check_out_online(self, request: Wish, why: str) -> list[HeldCheckout]:
         """Check out seats from a server. `why` explains why the offline seats were unusable."""

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Optional
 from weakref import WeakKeyDictionary
 
 from licraft.client.administration import AsyncAdminMethods
 from licraft.errors import LicraftError
-from licraft.schema.queue import NON_COMPETING_REASONS, QueuePosition
+from licraft.schema.queue import NON_COMPETING_REASONS, QueuedView, QueuePosition
 
 FIRST_S = 1.0
 """The delay before the queue position is first polled. Faster checkouts never report a position."""
@@ -23,8 +23,11 @@ OnWaiting = Callable[[QueuePosition, Optional[float]], object]
 class _ActiveCheckout:
     """A checkout call in progress, tracked in order to find its entry in the server's queue."""
 
-    def __init__(self, features: Iterable[str]) -> None:
-        self.features = list(features)
+    def __init__(self, features: Iterable[str], alternatives: Sequence[str] | None) -> None:
+        # The checkout rejects invalid alternatives, with a better message than unpacking would.
+        others = alternatives if isinstance(alternatives, Sequence) else ()
+        self.features = [*features, *others]
+        self.needs_all = not others
 
 
 _active_checkouts: WeakKeyDictionary[AsyncAdminMethods, list[_ActiveCheckout]] = WeakKeyDictionary()
@@ -33,14 +36,17 @@ _active_checkouts: WeakKeyDictionary[AsyncAdminMethods, list[_ActiveCheckout]] =
 
 @contextmanager
 def report_queue_position(
-    pool: AsyncAdminMethods, features: Iterable[str], on_waiting: OnWaiting | None
+    pool: AsyncAdminMethods,
+    features: Iterable[str],
+    on_waiting: OnWaiting | None,
+    alternatives: Sequence[str] | None = None,
 ) -> Iterator[None]:
     """Call `on_waiting` whenever a checkout's queue position or wait reason changes.
 
     Reporting lasts for the duration of the context. A request for several features reports the
-    position that is furthest from the front.
+    position that is furthest from the front, and one with `alternatives` the nearest.
     """
-    waits, wait = _active_checkouts.setdefault(pool, []), _ActiveCheckout(features)
+    waits, wait = _active_checkouts.setdefault(pool, []), _ActiveCheckout(features, alternatives)
     waits.append(wait)
     telling = (
         asyncio.create_task(_poll_queue_position(pool, wait, on_waiting)) if on_waiting else None
@@ -64,8 +70,11 @@ async def _poll_queue_position(
             found = [await _fetch_queue_position(pool, wait, feature) for feature in wait.features]
         except LicraftError:
             continue  # No server responded, or it runs version 0.1, which has no queue endpoint.
-        place, usual_s = max(found, key=lambda each: each[0])
-        if place and told != (place, place.reason, place.ahead):
+        queued = [each for each in found if each[0]]
+        if not queued:
+            continue
+        place, usual_s = (max if wait.needs_all else min)(queued, key=lambda each: each[0])
+        if told != (place, place.reason, place.ahead):
             told = place, place.reason, place.ahead
             on_waiting(place, usual_s)
 
@@ -76,10 +85,18 @@ async def _fetch_queue_position(
     """Return the position in one feature's queue (0 if not queued) and the typical wait there."""
     found = await pool.queue(feature, pool.info.id)
     before = [each for each in _active_checkouts[pool] if feature in each.features].index(wait)
-    if before >= len(found.waiting):
+    # A request for a product stands in the queue of each feature that can pay for it.
+    queues: dict[str, list[QueuedView]] = {}
+    for each in found.waiting:
+        if (each.product or each).feature == feature:
+            queues.setdefault(each.feature, []).append(each)
+    entries = [queue[before] for queue in queues.values() if before < len(queue)]
+    if not entries:
         return QueuePosition(0), None
-    own = found.waiting[before]
-    usual_s = None if own.reason in NON_COMPETING_REASONS else found.usual.get(feature)
+    own = min(entries, key=lambda each: each.place)
+    usual_s = found.usual.get(feature, found.usual.get(own.feature))
+    if own.reason in NON_COMPETING_REASONS:
+        usual_s = None
     return QueuePosition(own.place, own.reason, own.ahead), usual_s
 
 

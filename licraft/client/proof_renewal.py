@@ -135,6 +135,7 @@ class ProofRenewer:
         if not is_valid_grant([granted], request):
             return
         hold.update_owning_server(url, granted.id, granted.token, granted.server)
+        hold.paid = granted.paid or None
         fault = self._proofs.verify_checkout(
             request.nonce or "", granted, request_id=request.id, required=required_terms(request)
         )

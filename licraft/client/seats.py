@@ -27,7 +27,7 @@ from licraft.client.clock import Clock
 from licraft.client.license_terms import LicenseTerms, utc_now
 from licraft.client.validity import SeatState, SeatValidity
 from licraft.errors import SeatLost
-from licraft.schema.checkouts import Authorization, CheckoutRequest
+from licraft.schema.checkouts import Authorization, CheckoutRequest, FeatureCount
 
 MAX_TTL_S = 366 * 86400.0
 """The longest TTL that the client accepts from a server."""
@@ -73,6 +73,7 @@ class HeldCheckout:
         self.token = granted.token
         self.feature = granted.feature
         self.count = granted.count
+        self.paid = granted.paid or None
         self.server = granted.server
         self.url = url
         self.heartbeat_ratio = _heartbeat_to_ttl_ratio(granted.heartbeat, granted.ttl)
@@ -195,7 +196,7 @@ class HeldCheckout:
             self.expires, self.expires_in_days = new.expires, new.expires_in_days
             self.version, self.options, self.until = new.version, new.options, new.until
             self.idle_after, self.ends_at = new.idle_after, new.ends_at
-            self.terms = new.terms
+            self.terms, self.paid = new.terms, new.paid
             return True
 
     def set_terms(self, terms: LicenseTerms) -> None:
@@ -368,13 +369,22 @@ class SeatView:
 
     @property
     def feature(self) -> str:
-        """The licensed feature."""
+        """The licensed feature. If the request named alternatives, the one that was granted."""
         return self._hold.feature
 
     @property
     def count(self) -> int:
         """The number of seats in this checkout."""
         return self._hold.count
+
+    @property
+    def paid(self) -> FeatureCount | None:
+        """The units that the seats have cost, or None if they were not paid with another feature.
+
+        For a leveled checkout, these are the units that it added to its group when it was granted.
+        For an offline seat, they are the units of the whole offline checkout.
+        """
+        return self._hold.paid
 
     @property
     def server(self) -> str:

@@ -181,6 +181,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         on_asked: Callable[[Seat, str, str], object] | None = None,
         on_ending: Callable[[Seat, float], object] | None = None,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> Seat:
         """Check out seats of a feature, either all or none, and return them as one `Seat`.
 
@@ -202,12 +203,14 @@ class Client(OfflineMethods, SeatReleaseMethods):
         on_ending(seat, seconds_left): called before a time limit in the pool's policy ends the
             checkout. If it is not set, `on_asked` is called instead.
         options: the options that the seats' license code must have, such as {"edition": "pro"}.
+        alternatives: further features in order of preference, such as ["lite"]. The first one that
+            is available is granted, and `seat.feature` says which.
 
         Raises NoSeatsAvailable, UnknownFeature, NotLicensed, LimitReached, NotAuthorized, NotProved
         or InvalidRequest, or PoolUnavailable if no server could handle the request.
         """
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
-        arguments = feature, count, wait, version, id, grace, shared, options
+        arguments = feature, count, wait, version, id, grace, shared, options, alternatives
         return self._run_blocking(
             self._make_checkout_coroutine_function(arguments, callbacks, on_waiting),
             _check_in_unclaimed_seat,
@@ -229,6 +232,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         on_asked: Callable[[Seat, str, str], object] | None = None,
         on_ending: Callable[[Seat, float], object] | None = None,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> Future[Seat]:
         """Start a checkout without blocking, and return a future for the seat.
 
@@ -237,7 +241,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
         `on_lost`.
         """
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
-        arguments = feature, count, wait, version, id, grace, shared, options
+        arguments = feature, count, wait, version, id, grace, shared, options, alternatives
         return CheckoutFuture(
             self._ensure_loop_thread(),
             self._make_checkout_coroutine_function(arguments, callbacks, on_waiting),
@@ -255,7 +259,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
             tell = on_waiting and partial(
                 client._dispatch_callback, on_waiting, context=copy_context()
             )
-            with report_queue_position(client, [arguments[0]], tell):
+            with report_queue_position(client, [arguments[0]], tell, arguments[-1]):
                 hold = await client.acquire(*arguments)
             seat = Seat(self, hold, place)
             seat._register_callbacks(
@@ -312,9 +316,10 @@ class Client(OfflineMethods, SeatReleaseMethods):
         wait: float = 0.0,
         version: str | None = None,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> Callable[[Callable[P, T]], Callable[P, T]]:
         """Return a decorator that holds seats for the duration of each call of a function."""
-        return with_seat(self, feature, count, wait, version, options)
+        return with_seat(self, feature, count, wait, version, options, alternatives)
 
     def _check_in_seats(self, *seats: Seat) -> bool:
         """Check in seats, and return whether the servers confirmed the checkin."""

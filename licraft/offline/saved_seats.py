@@ -41,6 +41,7 @@ from licraft.offline.storage_directory import (
 )
 from licraft.offline.ticket import Ticket
 from licraft.offline.trusted_time import TrustedTime
+from licraft.schema.checkouts import FeatureCount
 from licraft.schema.offline import MAX_SEATS
 from licraft.util.atomic_files import atomic_write, fsync_directory
 from licraft.util.clock import Clock, SystemClock, format_timestamp
@@ -73,6 +74,8 @@ class SavedSeat(Struct, omit_defaults=True):
     by_text: bool = False
     held: str = ""
     """The inode and ctime of the `.held` marker file when the pool last confirmed the checkout."""
+    paid: FeatureCount | None = None
+    """The units that the pool holds, if the seats are of a product."""
 
     @property
     def length_s(self) -> float:

@@ -7,34 +7,37 @@ triggered them returns.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from contextvars import Context
 from typing import Any, NoReturn, TypeVar
 from uuid import uuid4
 
+from msgspec import UNSET
+
 from licraft.client import (
     Client,
     ClientError,
     Denied,
-    NoSeatsAvailable,
-    NotLicensed,
     PoolUnavailable,
     Seat,
     Seats,
-    UnknownFeature,
 )
+from licraft.client._alternatives import choose_denial
 from licraft.client._argument_validation import SeatCallbacks, collect_callbacks
+from licraft.client._checkout_requests import list_choices, required_terms
 from licraft.client._client_info import build_client_info
 from licraft.client._loop_thread import Undo, Work
 from licraft.client.checkout import build_multi_feature_request, build_single_feature_request
-from licraft.client.decorator import options_argument
-from licraft.client.license_terms import RequiredTerms, encode_options
+from licraft.client.decorator import given_arguments
+from licraft.client.license_terms import encode_options
 from licraft.client.place import OnWaiting
 from licraft.client.seats import HeldCheckout
-from licraft.schema.checkouts import Authorization
+from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.servers import ServerList
 from licraft.testing.clock import ManualClock
+from licraft.testing.fake_license import FakeGrant, FakeLicense, make_no_seats_error
+from licraft.testing.price_codes import PriceCode
 
 T = TypeVar("T")
 
@@ -46,13 +49,6 @@ def _invoke_callback(
 ) -> None:
     """Invoke an application callback synchronously."""
     function(*about)
-
-
-def _make_no_seats_error(text: str, in_use: int | None, deployed: int | None) -> NoSeatsAvailable:
-    """Return a NoSeatsAvailable error with the seat counts that a real server would report."""
-    denial = NoSeatsAvailable(text, "no_seats")
-    denial.in_use, denial.deployed = in_use, deployed
-    return denial
 
 
 class FakeClient(Client):
@@ -75,21 +71,44 @@ class FakeClient(Client):
         *,
         versions: Mapping[str, str] | None = None,
         options: Mapping[str, Mapping[str, str]] | None = None,
+        prices: Sequence[PriceCode] = (),
     ) -> None:
         """Create a fake client.
 
         `versions` and `options` map a feature to the licensed version and the vendor-defined
-        options that its seats report. A request for other options raises NotLicensed.
+        options that its seats report. A request for other options raises NotLicensed. `prices`
+        declares products, which are paid with the seats of other features.
         """
         self._clock = ManualClock()
         super().__init__("http://fake.invalid", clock=self._clock.now)
-        self._seats = None if seats is None else dict(seats)
-        self._versions = dict(versions or {})
-        self._options = dict(options or {})
+        self._license = FakeLicense(seats, versions or {}, options or {}, prices)
+        self._info = build_client_info(None, None, None)
         self._denied: dict[str, ClientError] = {}
         self._outage_error: PoolUnavailable | None = None
         self.held: list[Seat] = []
         self.asked: list[str] = []
+
+    def connect(
+        self,
+        user: str | None = None,
+        host: str | None = None,
+        *,
+        app: str | None = None,
+        project: str | None = None,
+        display: str | None = None,
+    ) -> FakeClient:
+        """Return the client of another application, which uses the same seats and prices.
+
+        Its identity decides with whom it is leveled. It has its own `held`, denials and outages.
+        """
+        other = FakeClient()
+        other._license = self._license
+        other._info = build_client_info(user, host, app, project, display)
+        return other
+
+    def in_use(self, feature: str) -> int:
+        """Return the seats of a feature that are in use, including the units paid for products."""
+        return self._license.count_in_use(feature)
 
     def checkout(
         self,
@@ -107,41 +126,37 @@ class FakeClient(Client):
         on_asked: Callable[[Seat, str, str], object] | None = None,
         on_ending: Callable[[Seat, float], object] | None = None,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] | None = None,
     ) -> Seat:
         """Check out seats like `Client.checkout`, but never wait for them."""
         self._raise_if_closed()
         required = encode_options(options)
-        build_single_feature_request(
-            feature, count, wait, version, id, build_client_info(None, None, None), options=required
+        request = build_single_feature_request(
+            feature, count, wait, version, id, self._info, "wait", required, alternatives
         )
         self.asked.append(feature)
         callbacks = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
-        what = (feature, count, version, id, required) if shared else None
+        what = (*list_choices(request), count, version, id, required) if shared else None
         if what and (
             others := [each._hold for each in self.held if each._hold.sharing_key == what]
         ):
             return self._register_seat(Seat(self, others[0]), callbacks)
-        if (
-            refusal := self._outage_error
-            or self._denied.get(feature)
-            or self._find_denial(feature, count, RequiredTerms(version, required))
-        ):
-            if isinstance(refusal, Denied):
-                refusal.feature, refusal.count = feature, count
-            raise refusal
+        grant = self._decide(request)
         granted = Authorization(
             id=id or str(uuid4()),
             token=f"fake-{uuid4()}",
-            feature=feature,
+            feature=grant.feature,
             count=count,
             server="fake",
             ttl=TTL_S,
             heartbeat=TTL_S / 3,
             granted_at="2026-11-21T12:00:00Z",
             servers=ServerList(1, []),
-            version=self._versions.get(feature),
-            options=dict(self._options.get(feature, {})),
+            version=grant.version,
+            options=dict(grant.options),
+            paid=grant.paid or UNSET,
         )
+        self._license.grants[granted.token] = grant
         hold = HeldCheckout(granted, "http://fake.invalid", self._clock.now(), self._clock.now)
         hold.sharing_key = what
         return self._register_seat(Seat(self, hold), callbacks)
@@ -180,11 +195,9 @@ class FakeClient(Client):
         options: Mapping[str, str] | None = None,
     ) -> Seats:
         """Check out seats of several features, all or nothing, like `Client.checkout_all`."""
-        build_multi_feature_request(
-            features, wait, version, id, build_client_info(None, None, None)
-        )
+        build_multi_feature_request(features, wait, version, id, self._info)
         called: Any = collect_callbacks(on_lost, on_suspended, on_resumed, on_asked, on_ending)
-        called = {**called, **options_argument(options)}
+        called = {**called, **given_arguments(options=options)}
         taken: list[Seat] = []
         try:
             for feature, count in features.items():
@@ -196,9 +209,9 @@ class FakeClient(Client):
 
     def deny(self, feature: str, refusal: ClientError | None = None) -> None:
         """Deny all further checkouts of a feature with `refusal` (default: NoSeatsAvailable)."""
-        seats = (self._seats or {}).get(feature)
+        seats = (self._license.seats or {}).get(feature)
         text = f"{feature}: none left, all seats are in use"
-        self._denied[feature] = refusal or _make_no_seats_error(text, seats, seats)
+        self._denied[feature] = refusal or make_no_seats_error(text, seats, seats)
 
     def allow(self, feature: str) -> None:
         """Undo `deny`, so that the feature can be checked out again."""
@@ -210,6 +223,7 @@ class FakeClient(Client):
             sharing = [each for each in self.held if each._hold is seat._hold]
             self.held = [each for each in self.held if each not in sharing]
             seat._hold.mark_lost(reason)
+            del self._license.grants[seat.token]
             for each in sharing:
                 each._fire_callback("on_lost")
 
@@ -250,27 +264,33 @@ class FakeClient(Client):
         for seat in list(self.held):
             seat.checkin()
 
-    def _find_denial(self, feature: str, count: int, required: RequiredTerms) -> ClientError | None:
-        if self._seats is not None and feature not in self._seats:
-            return UnknownFeature(f"no feature {feature!r} in this pool", "unknown_feature")
-        try:
-            required.check_options(feature, self._options.get(feature, {}))
-        except NotLicensed as denial:
-            return denial
-        if self._seats is None:
-            return None
-        used = sum(seat.count for seat in self.held if seat.feature == feature)
-        if used + count > self._seats[feature]:
-            text = f"{feature}: {used} of {self._seats[feature]} seats are in use"
-            return _make_no_seats_error(text, used, self._seats[feature])
-        return None
+    def _decide(self, request: CheckoutRequest) -> FakeGrant:
+        """Return the first of a request's features that is available, or raise the denial."""
+        if self._outage_error:
+            raise self._outage_error
+        denials = []
+        for feature in list_choices(request):
+            answer = self._denied.get(feature) or self._license.decide(
+                feature, request.count, required_terms(request), self._info
+            )
+            if isinstance(answer, FakeGrant):
+                return answer
+            if not isinstance(answer, Denied):
+                raise answer
+            denials.append(answer)
+        denial = choose_denial(denials)
+        denial.feature, denial.count = request.feature, request.count
+        raise denial
 
     def _check_in_seats(self, *seats: Seat) -> bool:
         returned = []
         for seat in seats:
             seat._checked_in = True
             self.held = [each for each in self.held if each is not seat]
-            returned.append(bool(seat._hold.live_seat_views()) or seat._hold.mark_checked_in())
+            is_still_shared = bool(seat._hold.live_seat_views())
+            if not is_still_shared:
+                self._license.grants.pop(seat.token, None)
+            returned.append(is_still_shared or seat._hold.mark_checked_in())
         return all(returned)
 
     def _raise_if_closed(self) -> None:

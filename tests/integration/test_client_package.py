@@ -62,8 +62,8 @@ print(len([import_module(name) for name in names]))
 """
 
 FAKE_CLIENT_SCRIPT = """
-from licraft.testing import FakeClient
-client = FakeClient({"cad": 1})
+from licraft.testing import FakeClient, PriceCode
+client = FakeClient({"units": 5}, prices=[PriceCode("cad", "units", "1:5", level="user")])
 seat = client.checkout("cad")
 client.lose(seat)
 print(seat.lost_reason)
@@ -133,6 +133,7 @@ def test_the_oldest_python_keeps_a_seat_beside_old_frameworks(
     environment.pip("check")
     assert environment.python("import fastapi, openai, OpenSSL") == ""
     assert int(environment.python(IMPORT_ALL_SCRIPT)) > 40
+    assert environment.python(FAKE_CLIENT_SCRIPT) == "removed"
     urls = ",".join(pool.urls.values())
     assert environment.python(OFFLINE_SCRIPT.format(urls=urls, token=pool.client)) == "True"
     command = [environment.place / "bin/python", "-c", FAILOVER_SCRIPT, urls, pool.client]

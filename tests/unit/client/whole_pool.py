@@ -42,10 +42,10 @@ def new_machine():
 
 
 class WholePool(InProcessPool):
-    """Two servers, and the fake transport through which all clients reach them."""
+    """A few servers, and the fake transport through which all clients reach them."""
 
-    def __init__(self):
-        super().__init__(2, lease_s=TTL_S / 2, ttl_s=TTL_S, tick_s=1.0)
+    def __init__(self, servers=2):
+        super().__init__(servers, lease_s=TTL_S / 2, ttl_s=TTL_S, tick_s=1.0)
         random.seed(0)  # for the client module
         self.line = Line(self)
         self.urls = [f"http://{name}.invalid:7700" for name in self.names]
@@ -105,7 +105,7 @@ class Line:
         loop = asyncio.get_running_loop()
         sent_at = loop.time()
         await asyncio.sleep(self.way_s)
-        if self.cut:
+        if self.cut or self._name(url) not in self._pool.running:
             return NoResponse(url, sent_at, "cannot connect", may_have_arrived=False)
         if gate is not None and not gate.try_claim(url):
             return NoResponse(
