@@ -16,7 +16,7 @@ import re
 import shlex
 import threading
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import NamedTuple
@@ -28,10 +28,11 @@ from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import print_message
 from licraft.cli.common.unattended_connections import connect_with_leader, with_machine_token
 from licraft.cli.slurm.booking_sync import find_booking_updates
+from licraft.cli.slurm.products import count_payable_seats, list_names, map_license_names
 from licraft.cli.slurm.slurm_tools import SlurmError, run_slurm_command
 from licraft.errors import LicraftError
 from licraft.schema.events import EventKind
-from licraft.schema.features import FeatureView
+from licraft.schema.features import FeatureView, ProductView
 from licraft.schema.pool import PoolView
 
 SACCTMGR = "sacctmgr"
@@ -77,29 +78,45 @@ def compute_desired_resources(
     features: Iterable[FeatureView], view: PoolView
 ) -> tuple[dict[str, DesiredResource], list[str]]:
     """Return the resources that Slurm should have, by name, and a warning for each skipped
-    feature.
+    feature or product.
     """
-    features = list(features)
     down_servers = {server.name for server in view.servers if server.state == "down"}
-    times = Counter(seats.feature.lower() for seats in features)
-    found, warnings = {}, []
+    parts: dict[str, list[DesiredResource]] = defaultdict(list)
+    unsure: dict[str, str] = {}
     for seats in features:
-        name = seats.feature.lower()
-        unsure = [
-            server for server in down_servers & seats.servers.keys() if seats.servers[server].in_use
-        ]
+        own = DesiredResource(
+            max(0, seats.entitled - seats.retired),
+            seats.in_use + seats.commuters - (seats.leveled or 0),
+        )
+        parts[seats.feature].append(own)
+        for product in seats.products or ():
+            parts[product.name].append(_compute_product_resource(product, own))
+        down = [name for name in down_servers & seats.servers.keys() if seats.servers[name].in_use]
+        if down:
+            unsure |= dict.fromkeys(list_names(seats), min(down))
+    times = Counter(feature.lower() for feature in parts)
+    found, warnings = {}, []
+    for feature, resources in parts.items():
+        name = feature.lower()
         if times[name] > 1:
-            warnings.append(f"{seats.feature} has the same name as another feature in lower case")
+            warnings.append(f"{feature} has the same name as another feature in lower case")
         elif not _VALID_LICENSE_NAME.fullmatch(name):
-            warnings.append(f"{seats.feature} is not a valid license name in Slurm")
-        elif unsure:
-            warnings.append(
-                f"{seats.feature}: seats are still held at {min(unsure)}, which is down"
-            )
+            warnings.append(f"{feature} is not a valid license name in Slurm")
+        elif feature in unsure:
+            warnings.append(f"{feature}: seats are still held at {unsure[feature]}, which is down")
         else:
-            in_use = seats.in_use + seats.commuters
-            found[name] = DesiredResource(max(0, seats.entitled - seats.retired), in_use)
+            found[name] = DesiredResource(
+                sum(each.seats for each in resources), sum(each.in_use for each in resources)
+            )
     return found, warnings
+
+
+def _compute_product_resource(product: ProductView, units: DesiredResource) -> DesiredResource:
+    """Return a product's resource, in which all seats are in use that cannot be paid for now."""
+    free = count_payable_seats(product, units.seats - units.in_use, product.in_use)
+    # Leveling and free steps can put more seats in use than the units would pay for.
+    seats = max(count_payable_seats(product, units.seats), product.in_use + free)
+    return DesiredResource(seats, seats - free)
 
 
 def plan_resource_updates(
@@ -221,7 +238,7 @@ def sync_job_bookings(pool: PoolOptions, label: str, apply: bool) -> str:
     errors = []
     try:
         with connect_with_leader(pool) as (client, _):
-            features = {each.feature.lower(): each.feature for each in client.features()}
+            features = map_license_names(client.features())
             for update in find_booking_updates(client, label, features):
                 if not apply:
                     click.echo(shlex.join(update.command_line))

@@ -22,6 +22,7 @@ from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import print_message
 from licraft.cli.common.param_types import DurationParam
 from licraft.cli.common.unattended_connections import with_machine_token
+from licraft.cli.slurm.products import map_license_names
 from licraft.cli.slurm.slurm_tools import SlurmError, run_slurm_command
 from licraft.errors import Denied, InvalidRequest, LicraftError
 
@@ -240,7 +241,7 @@ def _book_job_seats(
 
     Requested features that the pool does not have are skipped.
     """
-    features = {seats.feature.lower(): seats.feature for seats in client.features()}
+    features = map_license_names(client.features())
     wanted = {features[name]: count for name, count in asked.items() if name in features}
     if not wanted:
         return

@@ -15,7 +15,7 @@ from licraft.cli.slurm.command import (
     plan_resource_updates,
 )
 from licraft.cli.slurm.slurm_tools import SlurmError, run_slurm_command
-from licraft.schema.features import AllocationView, BorrowingView, FeatureView
+from licraft.schema.features import AllocationView, BorrowingView, FeatureView, ProductView
 from licraft.schema.licenses import LicenseView
 from licraft.schema.pool import PoolView
 from licraft.schema.servers import ServerView
@@ -105,6 +105,52 @@ def test_a_feature_without_seats_is_not_added():
 def test_all_seats_in_use_count_and_retired_ones_are_not_there():
     found, doubts = compute_desired_resources([feature("CAD", 100, 20, alpha=3, beta=4)], UP)
     assert (found, doubts) == ({"cad": DesiredResource(80, 7)}, [])
+
+
+def units(licensed: int, *products: ProductView, leveled: int = 0) -> FeatureView:
+    """A counted feature, of which only these products use units."""
+    view = feature("units", licensed, alpha=sum(each.units for each in products) - leveled)
+    view.in_use += leveled
+    view.products, view.leveled, view.commuters = list(products), leveled, leveled
+    return view
+
+
+def test_products_have_the_free_seats_that_the_unused_units_pay_for():
+    sim = ProductView("sim", "units", "25", in_use=3, units=75)
+    found, _ = compute_desired_resources([units(100, sim, ProductView("Mesh", "units", "21"))], UP)
+    assert found == {"units": (100, 75), "sim": (4, 3), "mesh": (4, 3)}
+
+
+@pytest.mark.parametrize(
+    ("licensed", "terms", "seats", "free"),
+    [
+        (100, {"price": "21", "cap": 2, "in_use": 1, "units": 21}, 2, 1),
+        (20, {"price": "1:5,4:8,9:12"}, 13, 13),
+        (20, {"price": "1:5,4:8,9:12", "in_use": 8, "units": 12}, 13, 4),
+        (20, {"price": "1:5,4:8,9:12", "in_use": 12, "units": 20}, 13, 0),
+        (1, {"price": "4:0,12:1", "in_use": 20, "units": 1}, 24, 4),
+        (1, {"price": "0"}, 1_000_000, 1_000_000),
+        (100, {"price": "", "status": "expired", "in_use": 2, "units": 50}, 2, 0),
+    ],
+)
+def test_free_seats_of_a_product_follow_its_cap_and_its_table(licensed, terms, seats, free):
+    found, _ = compute_desired_resources(
+        [units(licensed, ProductView("sim", "units", **terms))], UP
+    )
+    assert found["sim"] == (seats, seats - free)
+
+
+def test_leveled_units_count_once_and_own_seats_are_added():
+    gui = ProductView("gui", "units", "21", level=["user"], in_use=3, units=21)
+    features = [feature("gui", 5, alpha=4), units(50, gui, leveled=21)]
+    assert compute_desired_resources(features, UP)[0] == {"units": (50, 21), "gui": (9, 7)}
+
+
+def test_product_is_not_updated_while_a_down_server_holds_its_units():
+    view = units(100, ProductView("sim", "units", "25", in_use=1, units=25))
+    found, doubts = compute_desired_resources([view], pool(alpha="down"))
+    assert not found
+    assert "sim: seats are still held at alpha, which is down" in doubts
 
 
 def test_ambiguous_or_invalid_slurm_names_are_skipped():
