@@ -11,6 +11,7 @@ import click
 
 from licraft.cli.common.client_checkout import clarify_oversized_request
 from licraft.cli.common.feature_arguments import parse_feature_counts
+from licraft.cli.common.messages import format_paid
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import (
     Columns,
@@ -229,7 +230,12 @@ def end(pool: PoolOptions, job: str, user: str | None) -> None:
 
 def _describe_booking(job: BookingView) -> str:
     """Return a sentence that lists the seats a job has booked and the booked period."""
-    held = join_names([format_seats(each.count, each.name) for each in job.features])
+    held = join_names(
+        [
+            format_seats(each.count, each.name) + format_paid(each.paid or None)
+            for each in job.features
+        ]
+    )
     begins = "" if job.state == "booked" else f" from {_format_utc_time(job.begins or '')}"
     return (
         f"job {job.id} {'gets' if begins else 'has'} {held}{begins} until "

@@ -10,7 +10,7 @@ import click
 
 from licraft.cli.common.client_checkout import check_out
 from licraft.cli.common.errors import DENIED, OK, report_checkout_failure
-from licraft.cli.common.feature_arguments import call_with_feature_counts
+from licraft.cli.common.feature_arguments import call_with_feature_counts, validate_alternatives
 from licraft.cli.common.held_seat_messages import (
     SEAT_POLL_INTERVAL_S,
     describe_checkout,
@@ -18,7 +18,8 @@ from licraft.cli.common.held_seat_messages import (
     format_checkout_json,
     report_lost_seat,
 )
-from licraft.cli.common.options import PoolOptions, pool_options, seat_options
+from licraft.cli.common.messages import format_paid
+from licraft.cli.common.options import PoolOptions, alternatives_option, pool_options, seat_options
 from licraft.cli.common.output import print_message
 from licraft.errors import ClientError
 
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 @click.argument("feature", metavar="FEATURE[=N]")
 @click.argument("more", metavar="[FEATURE[=N]]...", nargs=-1)
 @seat_options
+@alternatives_option
 @pool_options
 def checkout(
     pool: PoolOptions,
@@ -39,6 +41,7 @@ def checkout(
     wait: float,
     version: str | None,
     options: dict[str, str],
+    alternatives: tuple[str, ...],
 ) -> int:
     """Check out seats and hold them until Ctrl-C.
 
@@ -50,13 +53,15 @@ def checkout(
     licraft checkout cad
     licraft checkout cad -n 2 --wait 60
     licraft checkout cad=2 sim=1
+    licraft checkout pro --or lite
     """
+    validate_alternatives([feature, *more], alternatives)
     try:
         return call_with_feature_counts(
             pool,
             [feature, *more],
             count,
-            lambda wanted: _hold_seats(pool, wanted, wait, version, options),
+            lambda wanted: _hold_seats(pool, wanted, wait, version, options, alternatives),
         )
     except ClientError as error:
         return report_checkout_failure(error, as_json=pool.as_json)
@@ -68,12 +73,15 @@ def _hold_seats(
     wait_s: float,
     version: str | None,
     options: dict[str, str],
+    alternatives: tuple[str, ...],
 ) -> int:
     lost: SimpleQueue[Seat] = SimpleQueue()
     with (
         pool.create_client() as client,
         exit_on_signals(),
-        check_out(client, wanted, wait_s, version, lost.put, options=options) as seats,
+        check_out(
+            client, wanted, wait_s, version, lost.put, options=options, alternatives=alternatives
+        ) as seats,
     ):
         try:
             _print_held_seats(pool, seats)
@@ -87,7 +95,7 @@ def _hold_seats(
 def _print_held_seats(pool: PoolOptions, seats: Seats) -> None:
     for seat in seats.values():
         where = f"offline until {seat.until}" if seat.offline else f"at {seat.server}"
-        text = f"holding {describe_checkout(seat)} {where}, id {seat.id}"
+        text = f"holding {describe_checkout(seat)}{format_paid(seat.paid)} {where}, id {seat.id}"
         click.echo(format_checkout_json(seat) if pool.as_json else text)
     if not pool.as_json:
         print_message("Ctrl-C checks them in")

@@ -11,6 +11,7 @@ import click
 from licraft.cli.common.errors import DENIED, OK, CommandError
 from licraft.cli.common.fast_http import new_client_identity
 from licraft.cli.common.input_files import read_text
+from licraft.cli.common.messages import format_paid
 from licraft.cli.common.options import PoolOptions, as_json_option, license_option, pool_options
 from licraft.cli.common.output import Columns, format_seats, print_json, print_message, print_table
 from licraft.cli.common.param_types import CountParam
@@ -21,6 +22,7 @@ from licraft.util.value_parsing import parse_duration
 
 if TYPE_CHECKING:
     from licraft.offline.saved_seats import OfflineSeatStore, SeatFileStatus
+    from licraft.schema.checkouts import FeatureCount
     from licraft.schema.offline import OfflineSeat, OfflineView
 
 MAX_OFFLINE_SEATS = 100
@@ -351,12 +353,17 @@ async def _refresh_local_seats(pool: PoolOptions) -> list[SeatFileStatus]:
 
 def _print_offline_seat(pool: PoolOptions, seat: OfflineSeat) -> None:
     facts = {"id": seat.id, "feature": seat.feature, "count": seat.count, "until": seat.until}
-    pool.print_result(facts, _describe_offline_seat(seat.count, seat.feature, seat.until, seat.id))
+    if seat.paid:
+        facts["paid"] = seat.paid
+    text = _describe_offline_seat(seat.count, seat.feature, seat.until, seat.id, seat.paid or None)
+    pool.print_result(facts, text)
 
 
-def _describe_offline_seat(count: int, feature: str, until: str, id: str) -> str:
+def _describe_offline_seat(
+    count: int, feature: str, until: str, id: str, paid: FeatureCount | None = None
+) -> str:
     return (
-        f"{format_seats(count, feature)}: offline on this machine until "
+        f"{format_seats(count, feature)}{format_paid(paid)}: offline on this machine until "
         f"{_format_utc_time(until)}, id {id}"
     )
 
@@ -372,6 +379,8 @@ def _seat_to_json(seat: SeatFileStatus) -> dict[str, object]:
         ticket = seat.saved.ticket
         facts |= {"feature": ticket.feature, "count": ticket.count, "until": seat.saved.until}
         facts["pool"] = ticket.pool or None
+        if seat.saved.paid:
+            facts["paid"] = seat.saved.paid
     return facts
 
 

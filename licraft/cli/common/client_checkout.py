@@ -6,7 +6,7 @@ Messages about the queue position and about expiring seats are printed for the u
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -45,17 +45,18 @@ def check_out(
     grace_s: float = 0.0,
     id: str | None = None,
     options: Mapping[str, str] | None = None,
+    alternatives: Sequence[str] = (),
 ) -> Seats:
     """Check out the seats of every feature in `wanted`, or no seats if any is unavailable.
 
-    Print the queue position while waiting, and warn about any upcoming expiry.
+    `alternatives` may replace a single feature. Print the queue position while waiting, and warn
+    about any upcoming expiry.
     """
     logging.getLogger(_ca_expiry.LOGGER).addHandler(_STDERR)
     on_waiting = print_queue_position if wait_s and is_stderr_terminal() else None
     if on_waiting:
-        print_message(
-            f"waiting up to {format_duration(wait_s)} for seats of {' and '.join(wanted)}"
-        )
+        names = " or ".join([" and ".join(wanted), *alternatives])
+        print_message(f"waiting up to {format_duration(wait_s)} for seats of {names}")
     terms = wait_s, version, on_lost, id, grace_s, _warn_offline_expiry
     callbacks: dict[str, Any] = {
         "on_waiting": on_waiting,
@@ -65,13 +66,15 @@ def check_out(
     try:
         if len(wanted) == 1:  # Version 0.1 servers support only single-feature requests.
             ((feature, count),) = wanted.items()
-            seat = client.checkout(feature, count, *terms, options=options, **callbacks)
+            seat = client.checkout(
+                feature, count, *terms, options=options, alternatives=alternatives, **callbacks
+            )
             held = [seat]
         else:
             found = client.checkout_all(wanted, *terms, options=options, **callbacks)
             held = [found[feature] for feature in wanted]
     except ClientError as error:
-        raise clarify_oversized_request(error, client, wanted) from None
+        raise clarify_oversized_request(error, client, wanted, alternatives) from None
     for seat in held:
         warn_license_expiry(seat.feature, seat.expires, seat.expires_in_days)
         if seat.offline and seat.remaining < OFFLINE_WARNING_S:
@@ -81,19 +84,20 @@ def check_out(
 
 
 def clarify_oversized_request(
-    error: ClientError, client: Client, wanted: Mapping[str, int]
+    error: ClientError, client: Client, wanted: Mapping[str, int], alternatives: Sequence[str] = ()
 ) -> ClientError:
     """Return a clearer error if a checkout requests more seats than the whole pool has.
 
     Such a checkout can never succeed, however long the user waits. In all other cases `error` is
-    returned unchanged.
+    returned unchanged, as it is if an alternative or units could serve the request.
     """
-    if not isinstance(error, NoSeatsAvailable):
+    if alternatives or not isinstance(error, NoSeatsAvailable):
         return error
     with suppress(ClientError):
         for feature, count in wanted.items():
-            there = client.feature(feature).deployed
-            if count > there:
+            view = client.feature(feature)
+            there = view.deployed
+            if count > there and not view.prices:
                 asked = f"{feature}: {count} requested, but the pool has only {there} in total"
                 denial = Denied(f"{asked}: request fewer seats", error.code, "exceeds_license")
                 denial.feature, denial.count, denial.deployed = feature, count, there

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
@@ -37,6 +38,17 @@ def _parse_feature_count(word: str, default: int, minimum: int) -> tuple[str, in
         return name.strip(), CountParam(minimum).convert(count, None, None)
     except click.BadParameter as error:
         raise click.BadParameter(error.message, param_hint=f"the count of {name!r}") from None
+
+
+def validate_alternatives(features: Sequence[str], alternatives: Sequence[str]) -> None:
+    """Raise a usage error unless the `--or` options can apply to the FEATURE[=N] arguments."""
+    if alternatives and len(features) > 1:
+        raise click.UsageError("--or cannot be used with several features at once")
+    for name in alternatives:
+        if re.fullmatch(".+=[0-9]+", name):
+            raise click.UsageError(
+                f"--or {name}: give only the name, since all alternatives have the same count"
+            )
 
 
 def call_with_feature_counts(

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from types import FrameType
     from typing import NoReturn, Protocol
 
+    from licraft.cli.common.messages import Units
     from licraft.client import Seat
 
     class CheckoutLike(Protocol):
@@ -34,6 +35,10 @@ if TYPE_CHECKING:
         @property
         def server(self) -> str:
             """The name of the server that granted the seats."""
+
+        @property
+        def paid(self) -> Units | None:
+            """The units that the seats have cost, if they are of a product."""
 
 
 SEAT_POLL_INTERVAL_S = 1.0
@@ -71,6 +76,8 @@ def warn_time_limit(seat: Seat, left_s: float) -> None:
 def format_checkout_json(seat: CheckoutLike) -> str:
     """Format a checkout as one line of JSON, for scripts."""
     fields = {"id": seat.id, "feature": seat.feature, "count": seat.count, "server": seat.server}
+    if seat.paid:
+        fields["paid"] = {"feature": seat.paid.feature, "count": seat.paid.count}
     return json.dumps(fields)
 
 

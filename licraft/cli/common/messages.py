@@ -11,7 +11,18 @@ from io import TextIOWrapper
 
 TYPE_CHECKING = False  # Avoids importing `typing`, which is slow to load.
 if TYPE_CHECKING:
-    from typing import TextIO
+    from typing import Protocol, TextIO
+
+    class Units(Protocol):
+        """The price of a product: `count` seats of a counted `feature`."""
+
+        @property
+        def feature(self) -> str:
+            """The name of the counted feature."""
+
+        @property
+        def count(self) -> int:
+            """The number of units."""
 
 
 def tolerate_unencodable_output() -> None:
@@ -48,3 +59,8 @@ def sanitize_for_terminal(text: str) -> str:
 def format_seats(count: int, feature: str = "") -> str:
     """Format a number of seats, for example `2 seats of cad`."""
     return f"{count} seat{'' if count == 1 else 's'}" + (f" of {feature}" if feature else "")
+
+
+def format_paid(paid: Units | None) -> str:
+    """Format what seats have cost, such as ` for 25 units`, or "" if they have no price."""
+    return f" for {paid.count} {paid.feature}" if paid else ""

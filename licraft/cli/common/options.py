@@ -110,6 +110,15 @@ license_option = click.option(
 )
 
 
+alternatives_option = click.option(
+    "--or",
+    "alternatives",
+    metavar="FEATURE",
+    multiple=True,
+    help="Take this feature if the ones before it are not available; repeat for more.",
+)
+
+
 def seat_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --count, --wait, --version and --option to a command that checks out seats."""
     for option in (

@@ -18,6 +18,7 @@ from licraft.cli.common.options import PoolOptions
 from licraft.cli.exec.supervisor import WATCHED_SIGNALS
 from licraft.client import AsyncClient, Client, Seat, Seats
 from licraft.client._argument_validation import SeatCallbacks
+from licraft.client._checkout_requests import rejects_field
 from licraft.client.answers import classify_response
 from licraft.client.checkout import build_single_feature_request, is_unknown_field_error
 from licraft.client.seats import HeldCheckout
@@ -66,7 +67,9 @@ def parse_non_retryable_error(reply: FastResponse, wanted: Mapping[str, int]) ->
     """
     response = ReceivedResponse(reply.url, reply.sent_at, reply.status, reply.body)
     refusal = classify_response(response, Authorization) if reply.status else None
-    if not isinstance(refusal, ClientError) or is_unknown_field_error(refusal):
+    if not isinstance(refusal, ClientError):
+        return None
+    if is_unknown_field_error(refusal) or rejects_field(refusal, "alternatives"):
         return None  # The client retries an older server without the unsupported field.
     if isinstance(refusal, Denied):
         ((refusal.feature, refusal.count),) = wanted.items()

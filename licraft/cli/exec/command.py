@@ -7,8 +7,8 @@ import re
 import click
 
 from licraft.cli.common.errors import report_checkout_failure
-from licraft.cli.common.feature_arguments import call_with_feature_counts
-from licraft.cli.common.options import PoolOptions, pool_options, seat_options
+from licraft.cli.common.feature_arguments import call_with_feature_counts, validate_alternatives
+from licraft.cli.common.options import PoolOptions, alternatives_option, pool_options, seat_options
 from licraft.cli.common.param_types import CountParam, DurationParam
 from licraft.cli.exec.runner import DEFAULT_GRACE_S, run_with_seats
 from licraft.errors import ClientError
@@ -62,6 +62,7 @@ class _WrapperCommand(click.Command):
 @click.command(cls=_WrapperCommand)
 @click.argument("feature", metavar="FEATURE[=N]...")
 @seat_options
+@alternatives_option
 @click.option(
     "--grace",
     type=DurationParam(),
@@ -101,6 +102,7 @@ def exec(
     wait: float,
     version: str | None,
     options: dict[str, str],
+    alternatives: tuple[str, ...],
     grace: float,
     kill_after: float | None,
     leave_daemons: bool,
@@ -111,7 +113,8 @@ def exec(
 
     To request several features, give the first one a count and put `--` before CMD. Either all
     seats are granted or none. The seats are held until CMD and all processes that it started have
-    exited.
+    exited. With --or, CMD gets the first of the features that is available, and reads which one it
+    is from LICRAFT_FEATURE.
 
     The exit status is that of CMD, or 128+n if CMD was killed by signal n. It is 1 (or
     --no-seat-status) if the pool denies the seats, and 3 if no server responds. If a seat is lost
@@ -126,11 +129,22 @@ def exec(
     licraft exec cad -- simulate model.inp
     licraft exec cad -n 2 --wait 600 --grace 30 -- make all
     licraft exec cad=2 sim=1 --no-seat-status 75 -- solve model.inp
+    licraft exec pro --or lite -- render scene.xml
     """
+    validate_alternatives([feature, *more], alternatives)
 
     def run_with(wanted: dict[str, int]) -> int:
         return run_with_seats(
-            pool, wanted, command, wait, version, grace, kill_after, leave_daemons, options
+            pool,
+            wanted,
+            command,
+            wait,
+            version,
+            grace,
+            kill_after,
+            leave_daemons,
+            options,
+            alternatives,
         )
 
     try:

@@ -67,14 +67,18 @@ def parse_exec_args(args: Sequence[str]) -> dict[str, Any] | None:
 
 
 def _consume_leading_options(args: Sequence[str], job: dict[str, Any]) -> Sequence[str]:
-    """Parse the options with numeric values at the start of `args` into the dict `job`.
+    """Parse the options at the start of `args` into `job`: `--or`, and those with numbers.
 
     Return the remaining arguments.
     """
-    while len(args) > 1 and args[0] in _NUMERIC_OPTIONS:
-        number = args[1]
-        if not (number.isascii() and number.isdecimal() and 0 < int(number) < 10**6):
-            break  # A value such as `1h30m`, or an invalid one.
-        job[_NUMERIC_OPTIONS[args[0]]] = int(number)
+    while len(args) > 1:
+        option, value = args[:2]
+        is_number = value.isascii() and value.isdecimal()
+        if option == "--or" and "=" not in value and not value.startswith("-"):
+            job["alternatives"] = (*job.get("alternatives", ()), value)
+        elif option in _NUMERIC_OPTIONS and is_number and 0 < int(value) < 10**6:
+            job[_NUMERIC_OPTIONS[option]] = int(value)
+        else:
+            break  # Another option, a value such as `1h30m`, or an invalid one.
         args = args[2:]
     return args

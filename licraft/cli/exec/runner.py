@@ -58,6 +58,7 @@ def run_with_seats(
     kill_after: float | None = None,
     leave_daemons: bool = False,
     options: Mapping[str, str] | None = None,
+    alternatives: Sequence[str] = (),
 ) -> int:
     """Check out seats, run `command`, check the seats in, and return the exit status."""
     main_thread = threading.get_ident()
@@ -69,7 +70,7 @@ def run_with_seats(
     # command's exit and the checkin.
     with (
         _block_watched_signals() as before,
-        ExecSeats(pool, wanted, version, wake_main_thread, grace, options) as seats,
+        ExecSeats(pool, wanted, version, wake_main_thread, grace, options, alternatives) as seats,
         _SupervisedCommand(command, before, pool.as_json) as job,
     ):
         seats.try_fast_checkout(wait)

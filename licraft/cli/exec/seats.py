@@ -9,6 +9,7 @@ reuses the same client identity and request id, so servers see one client and on
 from __future__ import annotations
 
 import os
+from types import SimpleNamespace
 
 from licraft.cli.common.fast_http import (
     RESPONSE_TIMEOUT_S,
@@ -53,6 +54,7 @@ class FastCheckout:
         self.feature: str = fields["feature"]
         self.count: int = fields["count"]
         self.server: str = fields["server"]
+        self.paid: Any = SimpleNamespace(**fields["paid"]) if "paid" in fields else None
         self.until: float = reply.sent_at + fields["ttl"]
         alone_s = HANDOFF_AFTER_S if fields["heartbeat"] >= _MIN_HEARTBEAT_S else 0.0
         self.handoff_at = reply.sent_at + alone_s
@@ -72,11 +74,13 @@ class ExecSeats:
         on_lost: Callable[[], object],
         grace_s: float,
         options: Mapping[str, str] | None = None,
+        alternatives: Sequence[str] = (),
     ) -> None:
         self._pool = pool
         self._wanted = wanted
         self._version = version
         self._options = options
+        self._alternatives = [name for name in dict.fromkeys(alternatives) if name not in wanted]
         self._on_lost = on_lost
         self._grace_s = grace_s
         self._identity = new_client_identity()
@@ -97,7 +101,9 @@ class ExecSeats:
             return
         id = os.urandom(16).hex()
         ((feature, count),) = self._wanted.items()
-        request = {"feature": feature, "count": count, "version": self._version}
+        request: dict[str, Any] = {"feature": feature, "count": count, "version": self._version}
+        if self._alternatives:  # Older servers reject the field.
+            request["alternatives"] = self._alternatives
         wait_s = min(wait_s, MAX_FAST_WAIT_S)
         reply = send_request(
             self._pool,
@@ -138,9 +144,9 @@ class ExecSeats:
             from licraft.cli.exec.client_handoff import parse_non_retryable_error
 
             if refusal := parse_non_retryable_error(self._reply, self._wanted):
-                raise clarify_oversized_request(refusal, client, self._wanted)
+                raise clarify_oversized_request(refusal, client, self._wanted, self._alternatives)
         terms = wait_s, self._version, lambda _: self._on_lost(), self._grace_s, self._id
-        self._seats = check_out(client, self._wanted, *terms, self._options)
+        self._seats = check_out(client, self._wanted, *terms, self._options, self._alternatives)
 
     @property
     def checkouts(self) -> Sequence[Seat | FastCheckout]:
@@ -236,7 +242,8 @@ def _parse_fast_checkout(reply: FastResponse, request: dict[str, Any]) -> FastCh
     Return None if the response is incomplete or does not match `request`.
     """
     fields = reply.json_body
-    fits = all(fields.get(name) == request[name] for name in ("feature", "count"))
+    choices = [request["feature"], *request.get("alternatives", ())]
+    fits = fields.get("feature") in choices and fields.get("count") == request["count"]
     named = all(isinstance(fields.get(name), str) for name in ("id", "token", "server"))
     timed = all(isinstance(fields.get(name), int | float) for name in ("ttl", "heartbeat"))
     return FastCheckout(reply) if fits and named and timed else None

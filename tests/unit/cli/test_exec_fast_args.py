@@ -9,8 +9,8 @@ from licraft.cli.exec.fast_args import parse_exec_args
 from licraft.cli.exec.runner import DEFAULT_GRACE_S
 
 WORDS = ["-n", "--count", "--wait", "--grace", "--", "cad", "true", "-c", "--json", "0", "1", "07"]
-WORDS += ["sim=2"]
-UNSET = {"wait": 0.0, "grace": DEFAULT_GRACE_S}
+WORDS += ["sim=2", "--or", "lite"]
+UNSET = {"wait": 0.0, "grace": DEFAULT_GRACE_S, "alternatives": ()}
 
 
 def usual_parts(job):
@@ -22,10 +22,11 @@ def seen_fixture():
     """The jobs that the command line runs."""
     seen = []
 
-    def run(pool, wanted, command, wait, version, grace, kill_after, leave_daemons, required):
+    def run(pool, wanted, command, wait, version, grace, kill_after, leave_daemons, *terms):
+        required, alternatives = terms
         assert not required
         assert (version, kill_after, leave_daemons, pool.as_json) == (None, None, False, False)
-        options = {"wait": wait, "grace": grace}
+        options = {"wait": wait, "grace": grace, "alternatives": alternatives}
         seen.append({"wanted": wanted, "command": command, **options})
 
     with pytest.MonkeyPatch.context() as patch:
@@ -37,6 +38,7 @@ def seen_fixture():
 @example(["-n", "2", "cad", "--wait", "60", "--", "--", "true"])
 @example(["cad", "--", "-n", "2"])
 @example(["cad", "--wait"])
+@example(["--or", "lite", "cad", "-n", "2", "--or", "1", "--", "true"])
 def test_fast_parser_agrees_with_the_full_parser(seen, words):
     job = parse_exec_args(words)
     if job is not None:
@@ -44,7 +46,14 @@ def test_fast_parser_agrees_with_the_full_parser(seen, words):
         assert usual_parts(job) == seen.pop()
 
 
-@pytest.mark.parametrize("words", [["cad", "true"], ["cad", "-n", "2", "--", "sh", "-c", "exit 3"]])
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["cad", "true"],
+        ["cad", "--or", "lite", "true"],
+        ["cad", "-n", "2", "--", "sh", "-c", "exit 3"],
+    ],
+)
 def test_fast_parser_accepts_common_arguments(words):
     assert list(parse_exec_args(words)["wanted"]) == ["cad"]
 
