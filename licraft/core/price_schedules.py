@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import replace
 from datetime import date, timedelta
 from itertools import pairwise
 
@@ -32,7 +31,7 @@ def current_prices(
     """Return the valid price codes of each product. They are empty if it has only invalid ones."""
     return {
         product: _valid_price_codes(own, pool, today, pool_key)
-        for product, own in _split_by_product(license).items()
+        for product, own in _group_product_codes(license).items()
     }
 
 
@@ -41,9 +40,9 @@ def price_schedules(
 ) -> dict[str, PriceSchedule]:
     """Return the schedule of each feature that has a price code."""
     found = {}
-    for product, own in _split_by_product(license).items():
+    for product, own in _group_product_codes(license).items():
         steps: list[tuple[date, PriceCodes]] = []
-        for day in schedule_dates(own.codes, today):
+        for day in schedule_dates(own, today):
             valid = _valid_price_codes(own, pool, day, pool_key)
             if not steps or valid != steps[-1][1]:
                 steps.append((day, valid))
@@ -91,10 +90,10 @@ def find_invalid_products(
     As for other features, the status and the dates are those of the last code in the file.
     """
     found = []
-    for product, own in _split_by_product(license).items():
-        statuses = license_code_statuses(own, pool, today, pool_key)
-        if CodeStatus.VALID not in statuses and all(code.price for code in own.codes):
-            last = own.codes[-1]
+    for product, own in _group_product_codes(license).items():
+        statuses = _compute_statuses(own, pool, today, pool_key)
+        if CodeStatus.VALID not in statuses and all(code.price for code in own):
+            last = own[-1]
             found.append(
                 FeatureSeats(product, status=statuses[-1], starts=last.starts, expires=last.expires)
             )
@@ -129,17 +128,25 @@ def _count_affordable(price: Price, units: int) -> int:
     return min(most, price.cap or most)
 
 
-def _split_by_product(license: LicenseFile) -> dict[str, LicenseFile]:
-    """Return a file for each product, with its ordinary codes too: those may replace its prices."""
+def _group_product_codes(license: LicenseFile) -> dict[str, tuple[LicenseCode, ...]]:
+    """Return the codes of each product, with its ordinary ones, which may replace its prices."""
     products = {code.feature for code in license.codes if code.price}
-    if not products:
-        return {}
-    groups = group_codes_by_feature(license)
-    return {product: replace(license, codes=groups[product]) for product in sorted(products)}
+    groups = group_codes_by_feature(license) if products else {}
+    return {product: groups[product] for product in sorted(products)}
 
 
-def _valid_price_codes(own: LicenseFile, pool: str, day: date, pool_key: str | None) -> PriceCodes:
-    statuses = zip(own.codes, license_code_statuses(own, pool, day, pool_key), strict=True)
+def _compute_statuses(
+    own: tuple[LicenseCode, ...], pool: str, day: date, pool_key: str | None
+) -> list[CodeStatus]:
+    if len(own) == 1:  # The usual case. Every server is blocked while it checks 5,000 products.
+        return [own[0].status(pool, day, pool_key)]
+    return license_code_statuses(LicenseFile(None, 0, "", own), pool, day, pool_key)
+
+
+def _valid_price_codes(
+    own: tuple[LicenseCode, ...], pool: str, day: date, pool_key: str | None
+) -> PriceCodes:
+    statuses = zip(own, _compute_statuses(own, pool, day, pool_key), strict=True)
     return tuple(
         (code, code.price) for code, status in statuses if code.price and status is CodeStatus.VALID
     )

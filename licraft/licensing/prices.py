@@ -14,6 +14,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from licraft.core.license import LicenseCode
+from licraft.core.price_schedules import PriceCodes
 from licraft.core.prices import Price, PriceSteps
 from licraft.errors import LicenseError
 from licraft.licensing.lint import SHARE_ATTRIBUTES, suggest_spelling
@@ -25,6 +26,7 @@ PRICE_FIELDS = ("paid_with", "price", "level", "add_up", "order")
 """The signed fields of a price code. Servers before state version 4 reject each of them."""
 MAX_STEPS = 200
 
+_MAX_LISTED = 3
 _NUMBER = re.compile("0|[1-9][0-9]{0,6}")
 _SEPARATORS = re.compile(r"[,;\s]+")
 _FULL_WIDTH = {ord(each) + 0xFEE0: each for each in "0123456789:,;"}
@@ -110,6 +112,12 @@ def format_price(code: LicenseCode | CodeView | Mapping[str, Any]) -> str:
         fields["order"] != 1 and f"order {fields['order']}",
     ]
     return ", ".join(part for part in parts if part)
+
+
+def format_prices(codes: PriceCodes) -> str:
+    """Format the first few of a product's prices, joined by `or`."""
+    texts = [format_price(code) for code, _ in codes[:_MAX_LISTED]]
+    return " or ".join([*texts, "others"] if codes[_MAX_LISTED:] else texts)
 
 
 def _parse_amounts(text: str, typed: str) -> tuple[int, PriceSteps]:

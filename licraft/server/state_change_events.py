@@ -23,7 +23,7 @@ from licraft.core.license import CodeStatus
 from licraft.core.pool_held_seats import HoldPurpose
 from licraft.core.price_schedules import current_prices, find_invalid_products
 from licraft.core.prices import requested_feature
-from licraft.licensing.prices import format_price
+from licraft.licensing.prices import format_prices
 from licraft.replication.engine import EngineStatus
 from licraft.schema.audit import parse_audit_change
 from licraft.schema.events import EventKind, SeatChange
@@ -196,8 +196,7 @@ class ChangeEventEmitter:
         state, before = self._context.state, self._prices
         prices = current_prices(state.license, state.pool, state.pool_day, state.pool_key)
         self._prices = {
-            product: " or ".join(format_price(code) for code, _ in codes) or "none"
-            for product, codes in prices.items()
+            product: format_prices(codes) or "none" for product, codes in prices.items()
         }
         parts = [
             f"{product}: {now} (before: {was})"

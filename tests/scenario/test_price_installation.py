@@ -175,6 +175,15 @@ async def test_a_preview_names_prices_that_get_worse(codes, line):
         assert (preview.lines, preview.fewer) == ([line] if line else [], bool(line))
 
 
+async def test_a_preview_names_the_price_that_takes_the_place_of_seats():
+    async with a_pool() as pool:
+        await install(pool, UNITS, {"id": "old", "feature": "sim", "count": 3})
+        code = make_code(pool.key, **SIM, replaces=["old"])
+        assert (await pool.server("alpha").license_manager.preview(code)).lines == [
+            "sim: 3 seats now, none with this code; it can be paid for instead: 25 units per seat"
+        ]
+
+
 async def test_a_preview_warns_once_of_a_product_that_nobody_can_afford():
     async with a_pool() as pool:
         await install(pool, UNITS, SIM)

@@ -25,7 +25,7 @@ from licraft.errors import TextError
 from licraft.licensing.codes import LIMITS_SINCE
 from licraft.licensing.lint import lint_pool_license_codes
 from licraft.licensing.price_checks import find_price_warnings
-from licraft.licensing.prices import format_price, is_ever_cheaper, levels_more
+from licraft.licensing.prices import format_prices, is_ever_cheaper, levels_more
 from licraft.licensing.quoting import one_line
 from licraft.policies.lint import lint_policy
 from licraft.policies.policy import read_policy
@@ -61,7 +61,9 @@ def preview_license_change(
     for feature in sorted(before.keys() | after.keys()):
         old, its = (each.get(feature, ((today, 0),)) for each in (before, after))
         if _reduces_seats(old, its):
-            less.append(_describe_reduction(feature, old, its, used.get(feature, 0), what))
+            line = _describe_reduction(feature, old, its, used.get(feature, 0), what)
+            paid = format_prices(prices_on_date(prices.get(feature, ()), today))
+            less.append(f"{line}; it can be paid for instead: {paid}" if paid else line)
         elif old != its and any(0 < then < now for (_, now), (_, then) in pairwise(its)):
             later.append(f"{feature}: {_format_seat_schedule(its)}")
     less += _describe_worse_prices(old_prices, prices, what)
@@ -108,10 +110,7 @@ def _describe_worse_prices(
         for day in sorted({day for day, _ in (*old, *new)}):
             had, has = prices_on_date(old, day), prices_on_date(new, day)
             if _is_worse(has, had):
-                was, now = (
-                    " or ".join(format_price(code) for code, _ in each) or "no price"
-                    for each in (had, has)
-                )
+                was, now = (format_prices(each) or "no price" for each in (had, has))
                 if day == today:
                     yield f"{product}: {was} now; {now} with this {what}"
                 else:
