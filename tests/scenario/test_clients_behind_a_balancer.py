@@ -9,7 +9,7 @@ import pytest
 from support.virtual_balancer import URL, VirtualBalancer
 
 from licraft.errors import NoSeatsAvailable, PoolUnavailable
-from licraft.testing import InProcessPool
+from licraft.testing import InProcessPool, PriceCode
 
 NAMES = ("alpha", "beta", "gamma")
 CHECKOUT, HEARTBEAT, CHECKIN = "/v1/authorizations", "/v1/heartbeats", "/v1/checkins"
@@ -103,6 +103,20 @@ async def test_checkout_whose_response_is_lost_counts_once(features):
             assert responses == [("alpha", 201), ("beta", 200)]
             await front.pool.advance(2 * TTL_S)
             assert in_use(front) == 6
+        assert in_use(front) == 0
+
+
+@pytest.mark.parametrize("wait", [0, 100])
+async def test_alternative_whose_response_is_lost_is_paid_once(wait):
+    async with balanced_pool() as front, front.client() as client:
+        await front.pool.install({"cad": 6, "units": 60}, prices=[PriceCode("sim", "units", 25)])
+        async with client.checkout("cad", 6):
+            lose_next_response(front, CHECKOUT)
+            async with client.checkout("cad", wait=wait, alternatives=["sim"]) as seat:
+                assert (seat.feature, seat.paid.count, in_use(front)) == ("sim", 25, 31)
+                assert front.requests(CHECKOUT)[-1].body["retry"]
+                await front.pool.advance(2 * TTL_S)
+                assert (seat.valid, in_use(front)) == (True, 31)
         assert in_use(front) == 0
 
 

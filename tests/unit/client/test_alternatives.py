@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 from msgspec.structs import replace
-from whole_pool import TTL_S, WholePool, new_machine
+from whole_pool import SETTLED_S, TTL_S, WholePool, new_machine
 
 from licraft.client import (
     FeatureCount,
@@ -89,6 +89,14 @@ async def test_wait_ends_on_time_without_a_flood_of_requests(unknown):
         assert denial.value.feature == "pro"
         assert len(pool.sent) < 20
         assert held.valid
+
+
+async def test_alternative_that_a_slow_server_granted_too_is_checked_in(unknown):
+    async with open_pool(*unknown, seats={"lite": 2}) as pool, pool.client() as client:
+        pool.line.takes_s = 0.9
+        seat = await client.checkout(**CHOICES)
+        await pool.advance(SETTLED_S)
+        assert (seat.feature, seat.server, pool.in_use()) == ("lite", "beta", {seat.id})
 
 
 async def test_repeated_id_returns_the_same_alternative(unknown):
