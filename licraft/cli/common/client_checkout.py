@@ -89,17 +89,20 @@ def clarify_oversized_request(
     """Return a clearer error if a checkout requests more seats than the whole pool has.
 
     Such a checkout can never succeed, however long the user waits. In all other cases `error` is
-    returned unchanged, as it is if an alternative or units could serve the request.
+    returned unchanged, as it is if an alternative could serve the request.
     """
     if alternatives or not isinstance(error, NoSeatsAvailable):
         return error
     with suppress(ClientError):
         for feature, count in wanted.items():
             view = client.feature(feature)
-            there = view.deployed
-            if count > there and not view.prices:
+            if view.prices and view.servers:  # It has both seats of its own and a price.
+                continue
+            there = view.entitled if view.prices else view.deployed
+            if count > there:
                 asked = f"{feature}: {count} requested, but the pool has only {there} in total"
-                denial = Denied(f"{asked}: request fewer seats", error.code, "exceeds_license")
+                reason = str(error) if view.prices else asked  # The server quotes the price.
+                denial = Denied(f"{reason}: request fewer seats", error.code, "exceeds_license")
                 denial.feature, denial.count, denial.deployed = feature, count, there
                 return denial
     return error

@@ -54,7 +54,7 @@ class FastCheckout:
         self.feature: str = fields["feature"]
         self.count: int = fields["count"]
         self.server: str = fields["server"]
-        self.paid: Any = SimpleNamespace(**fields["paid"]) if "paid" in fields else None
+        self.paid: Any = SimpleNamespace(**fields["paid"]) if fields.get("paid") else None
         self.until: float = reply.sent_at + fields["ttl"]
         alone_s = HANDOFF_AFTER_S if fields["heartbeat"] >= _MIN_HEARTBEAT_S else 0.0
         self.handoff_at = reply.sent_at + alone_s
