@@ -53,12 +53,17 @@ class Product(NamedTuple):
 
     feature: str
     seats: int
-    is_leveled: bool = False
-    """Whether the pool holds the units, so that the checkout itself has none."""
+    group: str = ""
+    """The group of a leveled checkout. The pool holds its units, and the checkout has none."""
     terms: str = ""
     """The key of the price under which it was granted, which a renewal at that price keeps."""
     version: str | None = None
     """The product version that the program needs, or None for any."""
+
+    @property
+    def is_leveled(self) -> bool:
+        """Whether the checkout is a member of a group."""
+        return bool(self.group)
 
 
 def requested_feature(feature: str, product: Product | None) -> str:
@@ -82,6 +87,12 @@ class ProductClaim:
     """What the checkout would cost if it were alone in its group."""
     add_up: PriceSteps | None = None
     """If its seats are added to others: the price table, which is empty for a price per seat."""
+    is_share: bool = False
+    """Whether it belongs to a server, and covers that server's checkouts of the same kind."""
+
+    def is_like(self, product: Product) -> bool:
+        """Return whether it is for the same seats, price and group as a checkout's `product`."""
+        return (self.feature, self.seats, self.group, self.terms) == product[:4]
 
 
 @dataclass(frozen=True)

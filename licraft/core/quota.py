@@ -30,6 +30,19 @@ from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
 from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
 
+SHARE_PREFIX = "share "
+"""Starts the claim ID of a share. No checkout ID and no feature name contains a space."""
+
+
+def share_counter(key: str) -> str:
+    """Return the quota counter that says how many seats of the counter `key` are shares."""
+    return SHARE_PREFIX + key
+
+
+def group_shares_key(feature: str) -> str:
+    """Return the key whose `share_counter` counts the shares of groups that pay with `feature`."""
+    return f" groups {feature}"
+
 
 class ProductQuotaKind(Enum):
     """What limits the seats of a product."""
@@ -148,7 +161,9 @@ class QuotaState:
         the policy.
         """
         held = {id: right.without_keys() for id, right in self.held.items() if right.is_for_license}
-        return replace(self, policy=policy, begun=index, noted=(), held=held, counts={})
+        prefix = share_counter(group_shares_key(""))
+        counts = {key: count for key, count in self.counts.items() if key.startswith(prefix)}
+        return replace(self, policy=policy, begun=index, noted=(), held=held, counts=counts)
 
     def add_claim(self, id: str, right: QuotaClaim) -> None:
         """Count a checkout's seats against the pool-wide quotas by adding its quota claim.
@@ -272,6 +287,21 @@ class QuotaState:
         """Return whether a group pays for the leveled checkout `id` on `server`."""
         claim = self.held.get(id)
         return claim is not None and bool(claim.group) and server in claim.servers
+
+    def find_share(self, product: Product, server: str) -> QuotaClaim | None:
+        """Return a share of `server` that covers a leveled checkout which has no claim."""
+        for id, member in self.list_members(product.group).items():
+            if member.is_share and member.is_like(product) and server in self.held[id].servers:
+                return self.held[id]
+        return None
+
+    def add_member(self, id: str, claim: QuotaClaim) -> None:
+        """Add a claim without units to its group, which must exist and already cover it."""
+        group = self.groups[claim.group]
+        self.groups[claim.group] = LevelGroup(
+            group.feature, group.owner, group.units, (*group.members, id)
+        )
+        self.add_claim(id, claim)
 
     def list_members(self, group: str, old_id: str = "") -> dict[str, ProductClaim]:
         """Return a group's members by ID, without the checkout `old_id`."""
@@ -423,7 +453,9 @@ class QuotaState:
             _add_to_feature_counter(self.proved_terms, right.feature, key, sign * seats)
         if right.proved:
             _add_to_counter(self.proofs, right.feature, count)
-        if (product := right.product) is not None:
+        if (product := right.product) is not None and product.is_share:
+            _add_to_counter(self.counts, share_counter(group_shares_key(right.feature)), sign)
+        elif product is not None:
             for key in product.keys:
                 _add_to_counter(self.counts, key, sign * product.seats)
             name = f"{product.feature} {right.feature}"

@@ -224,6 +224,7 @@ class ClientComponents:
             heartbeat_checkin.checkin,
             retries,
             quotas.shares,
+            quotas.group_shares,
             direct_claims,
             license_manager,
         )

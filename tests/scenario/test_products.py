@@ -27,6 +27,8 @@ from licraft.schema.events import EventKind
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
+from licraft.server.checkout import quota_shares
+from licraft.server.seats.tokens import decode_trusted_token
 from licraft.testing import InProcessPool, PriceCode
 from licraft.testing.shared_log import late
 
@@ -463,6 +465,69 @@ async def test_a_resized_member_is_not_added_to_the_checkout_that_it_replaces(po
         assert await in_use(pool) == 21
 
 
+# Shares of groups
+
+
+@pytest.fixture(name="busy_pool")
+def busy_pool_fixture(pool, monkeypatch):
+    monkeypatch.setattr(quota_shares, "BUSY_PER_S", 0)
+    return pool
+
+
+async def take_covered(pool):
+    """Return a leveled checkout on beta that has no claim of its own."""
+    await pool.install({"units": 21}, prices=LEVELED)
+    await release(pool, await take(pool, "mesh", at="beta"))
+    await pool.advance(0.2)
+    index = pool.log.index
+    seat = await take(pool, "mesh", at="beta")
+    assert (seat.paid.count, pool.log.index) == (21, index)
+    return seat
+
+
+@pytest.mark.parametrize("wait", [0.0, 45.0])
+async def test_an_idle_share_is_recalled_for_a_request_that_needs_its_units(busy_pool, wait):
+    async with busy_pool as pool:
+        await release(pool, await take_covered(pool))
+        began_s = pool.now()
+        await take(pool, "mesh", user="bob", at="gamma", wait=wait)
+        assert pool.now() - began_s < 1.0
+
+
+async def test_a_recall_leaves_the_units_of_a_covered_checkout_with_its_group(busy_pool):
+    async with busy_pool as pool:
+        seat = await take_covered(pool)
+        assert (await ask(pool, "view", user="bob", at="gamma")).code == "no_seats"
+        await keep_alive(pool, 6.0, seat)
+        assert await in_use(pool) == 21
+        await release(pool, seat)
+        await pool.advance(5.0)
+        assert await in_use(pool) == 0
+
+
+@pytest.mark.parametrize("fault", ["crash", "restart", "reboot", "handover", "policy"])
+async def test_a_covered_checkout_stays_paid_for(busy_pool, fault):
+    async with busy_pool as pool:
+        seat = await take_covered(pool)
+        if fault == "policy":
+            await install_policy(pool, "limit: mesh, for: everyone, each: 1")
+        elif fault == "handover":
+            pool.server("gamma").seats.moves.request_handover(
+                decode_trusted_token(seat.token), "beta"
+            )
+            await pool.advance(0.1)
+        else:
+            pool.crash("beta")
+        if fault in ("restart", "reboot"):
+            pool.start("beta", reboot=fault == "reboot")
+            await pool.until(pool.server("beta").lease.is_valid, "it is back")
+        elif fault != "policy":
+            seat.server = "gamma"
+        await keep_alive(pool, 3 * TTL_S, seat)
+        assert await in_use(pool) == 21
+        assert list(pool.server("gamma").state.rights.held) == [seat.id]
+
+
 # Policies
 
 
@@ -518,7 +583,11 @@ async def test_access_rules_apply_under_either_name(pool):
     async with pool:
         await pool.install({"units": 300}, prices=[SIM, MESH])
         await install_policy(
-            pool, "deny: units, for: bob", "allow: sim, for: everyone", "deny: '*', for: everyone"
+            pool,
+            "deny: units, for: bob",
+            "allow: sim, for: everyone",
+            "allow: mesh, for: cid",
+            "deny: '*', for: everyone",
         )
         await take(pool, "sim")
         denials = [

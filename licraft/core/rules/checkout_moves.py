@@ -12,6 +12,7 @@ from licraft.core.commands import Adopt, Claim, ForgetMoves, HandOver
 from licraft.core.events import AllocationsChanged, CheckoutMoved, Event
 from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout
 from licraft.core.prices import requested_feature
+from licraft.core.rules.leveling import ensure_membership
 from licraft.core.rules.quota import move_claim
 from licraft.core.rules.registry import rule_for
 from licraft.core.state import PoolState, ServerState, ServerStatus
@@ -136,7 +137,7 @@ def _move_checkout(
     fewest = 1 if product is None else 0
     if seats is None or not fewest <= command.count <= seats.allocations.get(issuer.name, 0):
         return NO_EFFECT
-    if product and product.is_leveled and not state.rights.is_member_at(command.id, issuer.name):
+    if product and product.group and not ensure_membership(state, command.id, product, issuer.name):
         return NO_EFFECT  # Its group no longer pays for it.
     seats.move(issuer.name, server.name, command.count)
     if isinstance(command, Adopt) and state.version >= 2:

@@ -9,7 +9,7 @@ from licraft.core.commands import TakeRight
 from licraft.core.events import AllocationsChanged, Event, GroupChanged, QuotasChanged
 from licraft.core.leveling import LevelGroup, price_members
 from licraft.core.license_terms import SeatsByTerms, drop_seats
-from licraft.core.prices import ProductDemand
+from licraft.core.prices import Product, ProductDemand
 from licraft.core.quota import QuotaClaim
 from licraft.core.rules import seat_borrowing
 from licraft.core.state import PoolState
@@ -48,6 +48,22 @@ def join_group(
         if seats.retire_excess_seats(state.reclaimable_servers()):
             events.append(AllocationsChanged(seats.feature))
     events.append(GroupChanged(name))
+
+
+def ensure_membership(state: PoolState, id: str, product: Product, server: str) -> bool:
+    """Give a leveled checkout on `server` its own claim if a share covers it.
+
+    Return False if it has neither.
+    """
+    rights = state.rights
+    if id in rights.held:
+        return rights.is_member_at(id, server)
+    share = rights.find_share(product, server)
+    if share is None or share.product is None:
+        return False
+    member = replace(share.product, is_share=False)
+    rights.add_member(id, QuotaClaim((server,), share.feature, 0, product=member))
+    return True
 
 
 def leave_groups(

@@ -21,7 +21,7 @@ from licraft.core.commands import EndRights, NoteRights, TakeRight
 from licraft.core.events import Event, QuotasChanged
 from licraft.core.license_terms import SeatsByTerms, choose_terms, free_seats_within_limits
 from licraft.core.pool_held_seats import is_step_checkout
-from licraft.core.prices import ProductClaim, ProductDemand
+from licraft.core.prices import ProductDemand
 from licraft.core.quota import QuotaClaim
 from licraft.core.rules import leveling
 from licraft.core.rules.registry import rule_for
@@ -193,12 +193,9 @@ def add_quota_claims_for_existing_checkouts(
         seats = state.table.features.get(feature)
         version = seats.uncounted if seats is not None else None
         kept = state.kept.get(id) if state.version >= 4 else None
-        if (
-            product is not None
-            and product.group
-            and not _add_member(state, id, feature, count, product)
-        ):
-            product = replace(product, group="")
+        joins = product is not None and not count and _may_join(state, id, feature, product.group)
+        if product is not None and product.group and not joins:
+            product = replace(product, group="", is_share=False)
         claim = QuotaClaim((command.server,), feature, count, keys, version, product=product)
         if kept is not None:
             if product is not None and kept.product is not None:
@@ -208,7 +205,9 @@ def add_quota_claims_for_existing_checkouts(
             key, proved = terms_by_id[id]
             terms: SeatsByTerms = ((key, rights.held.get(id, claim).count),)
             claim = replace(claim, proved=proved, terms=terms, proved_terms=terms if proved else ())
-        if kept is None or kept.count or (kept.product and not kept.written_off):
+        if joins:
+            rights.add_member(id, claim)
+        elif kept is None or kept.count or (kept.product and not kept.written_off):
             rights.add_claim(id, claim)
     if freed:
         events.append(QuotasChanged(tuple(freed)))
@@ -218,19 +217,13 @@ def add_quota_claims_for_existing_checkouts(
     return DONE
 
 
-def _add_member(state: PoolState, id: str, feature: str, count: int, new: ProductClaim) -> bool:
-    """Add lingering seats to the group of the checkout that they succeed, if it still exists."""
-    group = state.rights.groups.get(new.group)
-    if (
-        group is None
-        or group.feature != feature
-        or count
-        or id in state.rights.held
-        or id in state.kept
-    ):
-        return False
-    state.rights.groups[new.group] = replace(group, members=(*group.members, id))
-    return True
+def _may_join(state: PoolState, id: str, feature: str, name: str) -> bool:
+    """Return whether a share or an existing checkout can take a member's place in a group."""
+    group, is_new = (
+        state.rights.groups.get(name),
+        id not in state.rights.held and id not in state.kept,
+    )
+    return group is not None and group.feature == feature and is_new
 
 
 @rule_for(EndRights)

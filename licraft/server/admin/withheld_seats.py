@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.pool_held_seats import HoldPurpose, count_idle_held_seats
+from licraft.core.quota import share_counter
 from licraft.schema.policies import RuleList, RuleView
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
-from licraft.server.checkout.quota_shares import share_counter
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.util.memoization import memoize_by
 

@@ -156,8 +156,12 @@ class FailoverHandler:
 
     def _is_paid_for(self, fields: TokenFields, server: str) -> bool:
         """Return False for a leveled checkout whose group on `server` no longer includes it."""
-        is_leveled = fields.product is not None and fields.product.is_leveled
-        return not is_leveled or self._grants.state.rights.is_member_at(fields.id, server)
+        product, rights = fields.product, self._grants.state.rights
+        if product is None or not product.is_leveled:
+            return True
+        if fields.id in rights.held:
+            return rights.is_member_at(fields.id, server)
+        return rights.find_share(product, server) is not None
 
     def _find_local_checkout(self, fields: TokenFields) -> LedgerCheckout | None:
         """Find a checkout on this server by its token, even if that token is outdated."""

@@ -142,9 +142,7 @@ class Pricing:
             booking=asked.booking,
             asked=asked,
             price=licensed,
-            product=Product(
-                asked.feature, asked.count, bool(group), licensed.key, asked.version or None
-            ),
+            product=Product(asked.feature, asked.count, group, licensed.key, asked.version or None),
             member=member,
             owner=owner,
         )

@@ -11,7 +11,6 @@ from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.quota import ProductQuota, ProductQuotaKind, QuotaClaim
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import ClientInfo
-from licraft.schema.events import LINGERING
 from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.paid_request import PaidRequest
@@ -57,11 +56,11 @@ def find_missing_product_claim(
         return None
     policy = rules.product_demand(product.feature, client)
     keys = policy.keys if policy else ()
-    if known is None and product.is_leveled and id.startswith(LINGERING):
-        # It takes the place of the checkout that has just ended.
-        ended = held.get(id.removeprefix(LINGERING))
-        if ended is not None and ended.product is not None:
-            return ended.product
+    if known is None and product.group:
+        # It takes the place of a share, or its seats linger after a checkout of the same kind.
+        members = state.rights.list_members(product.group).values()
+        if (alike := next((each for each in members if each.is_like(product)), None)) is not None:
+            return replace(alike, keys=keys, is_share=False)
     is_capped = seats is not None and product.feature in seats.capped_products
     if keys or (is_capped and known is None):
         return ProductClaim(product.feature, product.seats, product.terms, keys)

@@ -34,7 +34,7 @@ from licraft.core.license_terms import choose_terms
 from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
 from licraft.core.prices import Product, ProductClaim, ProductDemand, requested_feature
 from licraft.core.product_version import count_too_old_versions
-from licraft.core.quota import ProductQuotaKind, QuotaClaim
+from licraft.core.quota import ProductQuotaKind, QuotaClaim, share_counter
 from licraft.core.state import PoolState, ServerStatus
 from licraft.errors import ProposalError
 from licraft.policies.policy import QuotaDemand
@@ -43,6 +43,7 @@ from licraft.schema.events import LINGERING
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
+from licraft.server.checkout.group_shares import GroupShares, as_share
 from licraft.server.checkout.paid_request import (
     PaidRequest,
     product_name,
@@ -54,7 +55,7 @@ from licraft.server.checkout.product_quotas import (
     find_product_demand,
     satisfies_product_demand,
 )
-from licraft.server.checkout.quota_shares import QuotaShares, is_share_id, share_counter
+from licraft.server.checkout.quota_shares import QuotaShares, is_share_id
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
@@ -117,6 +118,7 @@ class QuotaClaimer:
         """
         self._unsent_releases: list[str] = []
         self.shares = QuotaShares(context, grants, rules, self._has_checkout)
+        self.group_shares = GroupShares(context, grants, self.shares, self._has_checkout)
         self._is_ledger_counted = False
         """Whether every checkout from before the shares were last reset has its own claim. Until
         then, one of the forgotten shares may be all that counts it.
@@ -124,6 +126,7 @@ class QuotaClaimer:
         self._rescans = IntervalTimer(_RESCAN_INTERVAL_S)
         self._is_backfill_scan_finished = False
         self._pending_share_claims: asyncio.Future[CommandOutcome] | None = None
+        self._pending_member_claims: asyncio.Future[CommandOutcome] | None = None
         self._backfill_scan: Iterator[list[_MissingClaim | None]] = iter(())
         self._stale_claim_scan: Iterator[str] = iter(())
         self._pending_backfill: asyncio.Future[CommandOutcome] | None = None
@@ -320,6 +323,7 @@ class QuotaClaimer:
         held = self._context.replicated.state.rights.held
         for id in ids:
             self.shares.end_use(id)
+            self.group_shares.end_use(id)
             if id in held and id not in self._releasing and self._is_claim_stale(id):
                 if not self._unsent_releases:
                     asyncio.get_running_loop().call_soon(self._send_releases)
@@ -331,10 +335,23 @@ class QuotaClaimer:
         if ended:
             # Seats that are kept for their last user are claimed before the checkout is released.
             self._claim_for_checkouts(self._grants.ledger.get(LINGERING + id) for id in ended)
+            self._keep_places_in_groups(ended)
             self._pending_release = self._submit(EndRights(self._context.name, ended))
             self._pending_release.add_done_callback(
                 lambda _: self._releasing.difference_update(ended)
             )
+
+    def _keep_places_in_groups(self, ended: Iterable[str]) -> None:
+        """On a busy server, let shares succeed leveled checkouts that are about to be released."""
+        rights = self._state.rights
+        claims = (rights.held[id] for id in ended if id in rights.held) if rights.groups else ()
+        found = [
+            _MissingClaim(share.id, share.feature, 0, (), None, product=as_share(share.member))
+            for claim in claims
+            if (share := self.group_shares.take_over(claim)) is not None
+        ]
+        if found:
+            self._submit(self._build_backfill_command(found, complete=False))
 
     def _submit(self, command: Command) -> asyncio.Future[CommandOutcome]:
         """Submit a command after any unsent releases, so that the log has them in order."""
@@ -400,6 +417,25 @@ class QuotaClaimer:
             self._pending_share_claims = claims
             # Some of the checkouts may end before they have their claims.
             claims.add_done_callback(lambda _: self.release_stale_claims([c.id for c in covered]))
+
+    def _return_closed_group_shares(self) -> None:
+        """Do the same for shares of groups."""
+        if _is_command_in_flight(self._pending_member_claims):
+            return
+        ledger, rights, returned, covered = self._grants.ledger, self._state.rights, [], []
+        for share in self.group_shares.close_due_shares():
+            ids = [
+                id
+                for id in share.checkouts
+                if not rights.is_member_at(id, self._context.name)
+                or rights.held[id].group != share.member.group
+            ]
+            if not ids:
+                self.group_shares.discard(share)
+                returned.append(share.id)
+            covered += [ledger.get(id) or ledger.departing.get(id) for id in ids]
+        self.release_stale_claims(returned)
+        self._pending_member_claims = self._claim_for_checkouts(covered[:_MAX_COUNTERS_PER_COMMAND])
 
     # -- denials ------------------------------------------------------------------------------
 
@@ -609,10 +645,15 @@ class QuotaClaimer:
             return  # The previous policy used different quota counters.
         rights = self._state.rights
         if self.shares.reset_if_outdated():
+            self.group_shares.reset()
             self._is_ledger_counted = False
             self._restart_backfill_scan()
         self._return_closed_shares()
-        if rights.policy or (rights.begun and self._is_recount_unfinished()):
+        self._return_closed_group_shares()
+        if rights.groups:
+            self.group_shares.recall_for_waiting_requests()
+        is_recounting = rights.begun and self._is_recount_unfinished()
+        if rights.policy or is_recounting or (rights.groups and not self._is_ledger_counted):
             self._backfill_claims()
         if rights.held:
             self._scan_for_stale_claims()
@@ -692,7 +733,7 @@ class QuotaClaimer:
     def _missing_claim_for_checkout(self, checkout: LedgerCheckout) -> _MissingClaim | None:
         """Return the quota claim that a checkout is missing, or None if it is missing none."""
         id, feature, product = checkout.id, checkout.feature, checkout.product
-        share = self.shares.by_checkout.get(id)
+        share = self.shares.by_checkout.get(id) or self.group_shares.by_checkout.get(id)
         if share is not None and not share.is_closed:
             return None
         if (
@@ -776,7 +817,8 @@ class QuotaClaimer:
         if self._context.name not in self._state.rights.held.get(id, _NO_CLAIM).servers:
             return False
         if is_share_id(id):
-            return self._is_ledger_counted and id not in self.shares.by_id
+            is_known = id in self.shares.by_id or id in self.group_shares.by_id
+            return self._is_ledger_counted and not is_known
         return not self._has_checkout(id)
 
     def _has_checkout(self, id: str) -> bool:

@@ -21,6 +21,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from licraft.core.commands import TakeRight
+from licraft.core.quota import SHARE_PREFIX, share_counter
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.events import LINGERING
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -37,14 +38,12 @@ RECALL_TIMEOUT_S = 2.0
 _SINCE = 4
 """Servers of earlier releases would adopt a checkout without giving it a quota claim."""
 _BUSY_FOR_S = 2.0
-_MAX_IDLE_S = 4.0
-_MAX_IN_USE_S = 1.0
+MAX_IDLE_S = 4.0
+MAX_IN_USE_S = 1.0
 _RECALLED_FOR_S = 5.0
 """How long a server takes no shares of a limit after a recall."""
 _SWEEP_INTERVAL_S = 0.25
 _HIT_RATE_WEIGHT = 0.02
-_PREFIX = "share "
-"""Starts the claim ID of a share. No checkout ID and no feature name contains a space."""
 
 RECALL_RPC: Rpc[list[str], None] = Rpc(b"recall:", msgpack_codec(list[str]), EMPTY, since=_SINCE)
 """Has a server return its shares of these quota counters."""
@@ -52,14 +51,9 @@ RECALL_RPC: Rpc[list[str], None] = Rpc(b"recall:", msgpack_codec(list[str]), EMP
 _Limits = tuple[tuple[str, int], ...]
 
 
-def share_counter(key: str) -> str:
-    """Return the quota counter that says how many seats of the counter `key` are shares."""
-    return _PREFIX + key
-
-
 def is_share_id(id: str) -> bool:
     """Return whether a quota claim is a share."""
-    return id.startswith(_PREFIX)
+    return id.startswith(SHARE_PREFIX)
 
 
 @dataclass(slots=True, eq=False)
@@ -110,11 +104,15 @@ class QuotaShares:
 
     def reset_if_outdated(self) -> bool:
         """Forget all shares if a recount has begun or this server has reentered service."""
-        if self._epoch == self._current_epoch():
+        if self.is_current():
             return False
         self._epoch = self._current_epoch()
         self.by_id, self.by_checkout, self._idle = {}, {}, {}
         return True
+
+    def is_current(self) -> bool:
+        """Return whether the shares that this server knows of are still valid."""
+        return self._epoch == self._current_epoch()
 
     def _current_epoch(self) -> tuple[int, int]:
         return self._replicated.state.rights.begun, self._grants.incarnation
@@ -153,13 +151,20 @@ class QuotaShares:
             and self._rules.can_recount_limits(feature)
         ):
             return None
-        name = self._context.name
-        self._serial += 1
-        share_id = f"{_PREFIX}{name} {self._grants.incarnation} {self._serial}"
+        name, share_id = self._context.name, self.make_share_id()
         self.by_id[share_id] = self.by_checkout[id] = Share(share_id, demand.limits, count, now, id)
         keys = demand.keys + tuple(map(share_counter, demand.keys))
         limits = demand.limits + tuple((share_counter(k), most - 1) for k, most in demand.limits)
         return TakeRight(name, share_id, feature, count, state.rights.policy, keys, limits, ())
+
+    def make_share_id(self) -> str:
+        """Return the claim ID for a new share."""
+        self._serial += 1
+        return f"{SHARE_PREFIX}{self._context.name} {self._grants.incarnation} {self._serial}"
+
+    def is_recalled(self, key: str) -> bool:
+        """Return whether this server may take no shares of a counter for now."""
+        return key in self._recalled_until_s
 
     def is_busy(self) -> bool:
         """Return whether this server has recently had many limited checkouts."""
@@ -176,10 +181,13 @@ class QuotaShares:
         """Return whether a share may cover a checkout, if the pool counts `more` seats for it."""
         rights = self._replicated.state.rights
         for key, most in demand.limits:
-            if rights.counts.get(_PREFIX + key, 0) + more >= most or key in self._recalled_until_s:
+            if (
+                rights.counts.get(SHARE_PREFIX + key, 0) + more >= most
+                or key in self._recalled_until_s
+            ):
                 return False
         return (
-            self._epoch == self._current_epoch()
+            self.is_current()
             and id not in self.by_checkout
             and id not in rights.held
             and self.has_uncontested_room(more, demand)
@@ -200,7 +208,7 @@ class QuotaShares:
             share is not None
             and (share.limits, share.count) == (demand.limits, count)
             and demand.has_only_limits
-            and self._epoch == self._current_epoch()
+            and self.is_current()
             and share.id in self._replicated.state.rights.held
         )
 
@@ -245,7 +253,7 @@ class QuotaShares:
             for share in self.by_id.values()
             if share.is_closed
             or not keeps
-            or now > share.used_s + (_MAX_IN_USE_S if share.checkout else _MAX_IDLE_S)
+            or now > share.used_s + (MAX_IN_USE_S if share.checkout else MAX_IDLE_S)
             or (wanted and any(key in wanted for key, _ in share.limits))
         ]
         for share in closed:
@@ -261,7 +269,7 @@ class QuotaShares:
     def shared_counters(self, demand: QuotaDemand | None) -> list[str]:
         """Return those of a request's quota counters that include shares of any server."""
         counts = self._replicated.state.rights.counts
-        return [key for key in demand.keys if _PREFIX + key in counts] if demand else []
+        return [key for key in demand.keys if SHARE_PREFIX + key in counts] if demand else []
 
     def start_recall(self, keys: Sequence[str]) -> None:
         """Ask all servers to return their shares of these counters."""
@@ -278,7 +286,7 @@ class QuotaShares:
         context = self._context
         self.start_recall(keys)
         await context.wait_until(
-            lambda: all(_PREFIX + key not in context.state.rights.counts for key in keys),
+            lambda: all(SHARE_PREFIX + key not in context.state.rights.counts for key in keys),
             RECALL_TIMEOUT_S,
         )
 
