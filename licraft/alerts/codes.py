@@ -106,6 +106,7 @@ CODES: dict[str, AlertType] = {
     "several_vendor_keys": AlertType("licenses", "warning"),
     "seats_over": AlertType("seats", "warning", pool_wide=True),
     "seats_written_off": AlertType("seats", "warning", identity=("holder", "until")),
+    "deadlock": AlertType("seats", "warning", "licraft queue {about}"),
     "policy_problem": AlertType("policy", "warning", identity=("policy",)),
     "policy_overbooked": AlertType("policy", "warning", pool_wide=True),
     "ldap_sync_failing": AlertType("policy", "warning", "licraft policy sync"),

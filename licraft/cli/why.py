@@ -228,6 +228,12 @@ def suggest_actions(
         yield "Contact", check.contact
 
 
+def _count_held(check: Check, holder: AuthorizationView) -> int:
+    """Return a holder's units, or its seats of the product if the denial is about those."""
+    is_about_product = holder.product and holder.feature != _needed_seats(check).feature
+    return holder.product.count if holder.product and is_about_product else holder.count
+
+
 def _format_held(check: Check, count: int) -> str:
     """Format a number of the seats that the checkout competes for: `3 seats` or `25 units`."""
     return f"{count} {check.paid.feature}" if check.paid else format_seats(count)
@@ -262,13 +268,14 @@ def _suggest_while_all_in_use(
             f"{holder.client.app or 'process'} {holder.client.pid} on {holder.client.host}"
             for holder in own[:3]
         )
-        held = _format_held(check, sum(holder.count for holder in own))
+        held = _format_held(check, sum(_count_held(check, holder) for holder in own))
         yield "You already hold", f"{held}: {places}"
     yield from _suggest_releasing_own_seats(releasable)
     others = [holder for holder in check.holders if holder not in own]
     if others:
         longest = others[0]
-        held = f"{_format_held(check, longest.count)} for {format_age(longest.granted_at)}"
+        seats = _format_held(check, _count_held(check, longest))
+        held = f"{seats} for {format_age(longest.granted_at)}"
         yield "Ask a holder", f"{longest.client.user} on {longest.client.host} has had {held}"
         yield "Send a note", f"licraft ask {counted} --note TEXT"
     others_wait = check.waiting if check.ahead is None else check.ahead

@@ -24,7 +24,7 @@ from typing import Any, TypeVar, cast
 from licraft.core import state_version
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.commands import Command, LogEntry
-from licraft.core.prices import Product
+from licraft.core.prices import Product, ProductUse
 from licraft.core.rules import RULES
 from licraft.core.state import PoolState
 
@@ -242,7 +242,7 @@ def _make_json_decoder(kind: Any, version: int) -> Callable[[Any], Any]:
         )
     if origin is tuple:
         return _make_tuple_decoder(arguments, version)
-    if kind in (ClientIdentity, Product):
+    if kind in (ClientIdentity, Product, ProductUse):
         read = _make_tuple_decoder(tuple(typing.get_type_hints(kind).values()), version)
         return lambda plain: kind(*read(plain))
     if origin is dict:

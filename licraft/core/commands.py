@@ -22,7 +22,7 @@ from licraft.core.license import LicenseFile
 from licraft.core.license_terms import TermsLimits
 from licraft.core.policy import PolicyFile
 from licraft.core.pool_held_seats import CheckoutsToBook, HoldEndReason
-from licraft.core.prices import Product, ProductClaim, ProductDemand
+from licraft.core.prices import Product, ProductClaim, ProductDemand, ProductUse
 from licraft.core.state import PoolState
 from licraft.core.state_version import added_in_version
 from licraft.core.wait_queue import QuotaWaiters, WaitCounts
@@ -211,6 +211,7 @@ class RenewLease(Command):
     real_s: int = field(default=0, metadata=added_in_version(4))
     slow_disk: bool = field(default=False, metadata=added_in_version(4))
     waiting: dict[str, WaitCounts] = field(default_factory=dict, metadata=added_in_version(4))
+    products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(4))
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,8 @@ from heapq import heappop, heappush
 from typing import Any, Final, Protocol
 
 from licraft.core.client_identity import ClientIdentity
-from licraft.core.prices import Product
+from licraft.core.pool_held_seats import is_step_checkout
+from licraft.core.prices import Product, ProductUse
 
 MAX_EXPIRY_DELAY_S: Final = 0.25
 """The longest delay in detecting an expiry, unless very many coincide. It is never early."""
@@ -73,6 +74,10 @@ class CheckoutLedger:
         # A heap with one item per shard of `_by_token`: the time of its oldest heartbeat, or later.
         self._oldest: list[tuple[float, str]] = []
         self.in_use: dict[str, int] = {}
+        # The seats and the units of products, by counted feature, product and price.
+        self._products: dict[tuple[str, str, str], tuple[int, int]] = {}
+        self.product_changes = 0
+        """Increases whenever `list_product_use` changes."""
 
     def __len__(self) -> int:
         return self._count + len(self.departing)
@@ -119,6 +124,21 @@ class CheckoutLedger:
         part[token] = checkout
         self._count += 1
         self.in_use[feature] = self.in_use.get(feature, 0) + checkout.count
+        if checkout.product is not None:
+            self._count_product(checkout, checkout.product, 1)
+
+    def _count_product(self, checkout: LedgerCheckout, product: Product, sign: int) -> None:
+        if product.is_leveled or is_step_checkout(checkout.id):
+            return
+        self.product_changes += 1
+        key = checkout.feature, product.feature, product.terms
+        seats, units = self._products.pop(key, (0, 0))
+        if seats := seats + sign * product.seats:
+            self._products[key] = seats, units + sign * checkout.count
+
+    def list_product_use(self) -> tuple[ProductUse, ...]:
+        """Return the use of products, without that of groups and bookings, which the pool knows."""
+        return tuple(ProductUse(*key, *use) for key, use in self._products.items())
 
     def renew(self, checkout: LedgerCheckout, now_s: float) -> None:
         """Record a heartbeat for `checkout`."""
@@ -131,6 +151,8 @@ class CheckoutLedger:
         checkout = self._remove_from_indexes(id)
         if checkout is not None:
             self.in_use[checkout.feature] -= checkout.count
+            if checkout.product is not None:
+                self._count_product(checkout, checkout.product, -1)
         return checkout
 
     def begin_handover(self, id: str) -> LedgerCheckout | None:
@@ -151,6 +173,8 @@ class CheckoutLedger:
         checkout = self.departing.pop(id, None)
         if checkout is not None:
             self.in_use[checkout.feature] -= checkout.count
+            if checkout.product is not None:
+                self._count_product(checkout, checkout.product, -1)
         return checkout
 
     def is_being_handed_over(self, id: str) -> bool:
@@ -211,3 +235,5 @@ class CheckoutLedger:
         self._oldest.clear()
         self._count = 0
         self.in_use.clear()
+        self._products.clear()
+        self.product_changes += 1

@@ -66,6 +66,16 @@ class Product(NamedTuple):
         return bool(self.group)
 
 
+class ProductUse(NamedTuple):
+    """The seats of a product that are in use at one price, and the units of `feature` they cost."""
+
+    feature: str
+    product: str
+    terms: str
+    seats: int
+    units: int
+
+
 def requested_feature(feature: str, product: Product | None) -> str:
     """Return the feature that a program asked for, given what its checkout holds."""
     return feature if product is None else product.feature

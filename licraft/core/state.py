@@ -21,6 +21,7 @@ from licraft.core.ldap_groups import LdapState
 from licraft.core.license import NO_LICENSE, LicenseFile
 from licraft.core.policy import NO_POLICY, PolicyFile
 from licraft.core.pool_held_seats import Booking, PoolHeldSeats
+from licraft.core.prices import ProductUse
 from licraft.core.quota import QuotaState
 from licraft.core.state_version import added_in_version
 from licraft.core.wait_queue import QuotaWaiters, WaitCounts, WaitQueueState
@@ -95,6 +96,8 @@ class ServerState:
     """The groups for which it has a shared or lingering seat, with the log index of each offer."""
     waiting: dict[str, WaitCounts] = field(default_factory=dict, metadata=added_in_version(4))
     """The server's waiting requests by feature, as last reported."""
+    products: tuple[ProductUse, ...] = field(default=(), metadata=added_in_version(4))
+    """What the seats in `in_use` pay for, as last reported."""
     generation: int = field(default=1, metadata=added_in_version(4))
     """How many members of the pool have had this name, including this one."""
     directory_id: str = field(default="", metadata=added_in_version(4))

@@ -11,13 +11,12 @@ class Quote(Struct):
     """One way to get the seats of a product: with `count` units of `feature`, or from its own.
 
     `price` is the full price. For a leveled product, `count` is only what the checkout would add
-    to its group's charge. Both are null if the price table has no step for that many seats.
-    `unused` is how many units one checkout could get now.
+    to its group's charge. `unused` is how many units one checkout could get now.
     """
 
     feature: str
-    count: int | None
-    price: int | None
+    count: int
+    price: int
     granted: bool
     unused: int
     leveled: bool = False

@@ -103,9 +103,9 @@ class OptionSeatsView(Struct):
 class ProductView(Struct):
     """The price of the product `name` in units of the feature `paid_with`, and its pool-wide use.
 
-    `price` is the units per seat, such as "25", or a table of steps, such as "1:5,4:8,9:12". If
-    the product has several price codes for this feature, their caps are added up, and the other
-    terms are those of the code that is tried first. `status` is "valid" if any of them is valid.
+    `price` is the units per seat, such as "25", or a table of steps, such as "1:5,4:8,9:12". A
+    feature's `products` merge a product's prices: they have the terms of the one that is tried
+    first, and the sum of the caps and the use of all.
 
     `in_use` counts seats of the product, and `units` is what they have cost. Both include offline
     and booked seats.

@@ -14,9 +14,11 @@ from licraft.server.admin.change_handlers import AdminChangeHandlers
 from licraft.server.admin.dry_run import CheckoutDryRun
 from licraft.server.admin.event_subscriptions import EventSubscriptions
 from licraft.server.admin.feature_deltas import FeatureChangeFeed
+from licraft.server.admin.largest_holders import LargestHolders
 from licraft.server.admin.policy_preview import PolicyPreviewer
 from licraft.server.admin.pool_queue import PoolQueue
 from licraft.server.admin.process_control import ProcessControl
+from licraft.server.admin.product_views import ProductViews
 from licraft.server.admin.release_own_checkouts import OwnCheckoutsHandler
 from licraft.server.admin.release_requests import ReleaseRequests
 from licraft.server.admin.request_relay import RequestRelay
@@ -280,11 +282,21 @@ class AdminComponents:
             usage_log,
             events,
             lambda: self.history.advice,
+            lambda: self.queue.deadlock_alerts(),
         )
         self.health.add_alert_source(DegradationAlerts(context, lease.health).current_alerts)
         self.notifier = self.health.notifier
+        products = ProductViews(context, grants, license_manager)
         self.views = views = PoolViews(
-            context, lease, grants, ledger_sync, license_manager, responses, self.health, pool_held
+            context,
+            lease,
+            grants,
+            ledger_sync,
+            license_manager,
+            responses,
+            self.health,
+            pool_held,
+            products,
         )
         self.subscriptions = EventSubscriptions(events, lambda: lease.stopping)
         self.changes = changes = AdminChangeHandlers(
@@ -295,7 +307,9 @@ class AdminComponents:
         self.self_release = OwnCheckoutsHandler(
             context, ledger_sync, rules, clients.seat_modes.sharing, clients.terminator, changes
         )
-        self.queue = PoolQueue(context, grants, events, changes)
+        self.queue = PoolQueue(context, grants, events, changes, products)
+        holders = LargestHolders(context, ledger_sync)
+        clients.checkouts.describe_holders = holders.describe
         self.dry_run = CheckoutDryRun(
             context,
             lease,
@@ -307,6 +321,7 @@ class AdminComponents:
             clients.quotas,
             clients.admission,
             clients.acquirer,
+            holders,
         )
         self.usage_reports = UsageReportService(
             context, views, clients.offline.list_seats, events, usage_log

@@ -120,7 +120,11 @@ class LicenseServer:
         self._time = PoolTimeEstimator(context)
         self.lease = lease = ServerLease(context, self._time)
         self._renewals = LeaseRenewer(
-            context, lease, self._seats_in_use, lambda: wait_counts_by_feature(self.grants.waiting)
+            context,
+            lease,
+            self._seats_in_use,
+            lambda: wait_counts_by_feature(self.grants.waiting),
+            lambda: self.grants.ledger.list_product_use(),
         )
 
         self.activity = activity = EventComponents(context)
@@ -329,6 +333,7 @@ class LicenseServer:
         self.activity.usage_log.tick()
         self.activity.usage_backfill.tick(status)
         self.admin.history.tick()
+        self.admin.queue.tick()
         self.admin.usage_reports.tick()
         if has_lease:
             self.admin.ldap.tick()

@@ -59,6 +59,7 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     server.lease_serial = server.requests = server.down_index = 0
     server.results = ()
     server.in_use, server.waiting, server.quota_turns, server.offers = {}, {}, {}, {}
+    server.products = ()
     server.reclaimed = False
     for other in state.servers.values():  # Their last reports may be from before an outage.
         other.real_s = command.real_s if other is server else 0
@@ -84,7 +85,7 @@ def renew_lease(state: PoolState, command: RenewLease, events: list[Event]) -> C
     if command.serial <= server.lease_serial:
         return NO_EFFECT
     server.lease_serial = command.serial
-    server.in_use = dict(command.in_use)
+    server.in_use, server.products = dict(command.in_use), command.products
     server.waiting = dict(command.waiting)
     server.wall_s = command.wall_s
     server.real_s = command.real_s
@@ -128,7 +129,7 @@ def reclaim_server_seats(state: PoolState, command: Reclaim, events: list[Event]
     if server.status is not ServerStatus.DOWN:
         return NO_EFFECT
     server.reclaimed = True
-    server.in_use = {}
+    server.in_use, server.products = {}, ()
     quota.release_server_quota_claims(state, server.name, events)
     bookings.reclaim_job_step_seats(state, server.name)
     events.append(command)

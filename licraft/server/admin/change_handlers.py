@@ -259,7 +259,10 @@ class AdminChangeHandlers:
         """Change pool-wide settings."""
         state, named = self._context.state, request.contacts or {}
         for feature, text in named.items():
-            if text.strip() and feature not in state.table.features:
+            is_known = (
+                feature in state.table.features or feature in self._keeper.terms.price_statuses
+            )
+            if text.strip() and not is_known:
                 return self._answers.unknown_feature_error(feature, state)
         if (day := request.old_ca_expires) is not None:
             outcome = await self.commit(SetOldCa(day))
@@ -548,6 +551,13 @@ class AdminChangeHandlers:
 
         `exceeds` builds the error message for a change that needs more seats than exist.
         """
+        if self._views.products.is_without_seats(feature):
+            counted = self._views.products.list_counted_features(feature)
+            detail = (
+                f"{feature} has no seats of its own, because it is paid with "
+                f"{' or '.join(counted)}: change that feature instead"
+            )
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         outcome = await self.commit(command)
         if isinstance(outcome, Problem):
             return outcome
@@ -699,7 +709,8 @@ def _describe_holder(found: LedgerCheckout | ReportedCheckout | None) -> str:
     if found is None:
         return ""
     _, user, host, _, app = found.client
-    return f"{found.count} of {found.feature}, {user}@{host} {app}".rstrip()
+    product = f" for {found.product.feature}" if found.product else ""
+    return f"{found.units} of {found.feature}{product}, {user}@{host} {app}".rstrip()
 
 
 def _checkout_not_found_error(id: str, silent: list[str]) -> Problem:

@@ -4,23 +4,31 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_left
+from collections.abc import Iterable
 from difflib import get_close_matches
-from itertools import islice
+from itertools import chain, islice
+
+from msgspec.structs import replace
 
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.license import CodeStatus
 from licraft.core.pool_held_seats import HoldPurpose
 from licraft.core.state import ServerStatus
-from licraft.schema.checkout_dry_run import Check
-from licraft.schema.checkouts import AuthorizationList, CheckoutRequest, ClientInfo
-from licraft.schema.problems import Problem
+from licraft.schema.checkout_dry_run import Check, Quote
+from licraft.schema.checkouts import AuthorizationList, CheckoutRequest, ClientInfo, FeatureCount
+from licraft.schema.fields import MAX_COUNT
+from licraft.schema.problems import PRODUCT_CAP, Problem
+from licraft.server.admin.largest_holders import LargestHolders
 from licraft.server.admin.pool_queue import PoolQueue
 from licraft.server.admin.views import PoolViews
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.denial_helpers import build_feature_denial, suggest_remedy
-from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
+from licraft.server.checkout.grant_plan import DEFAULT_OPTIONS, GrantKind, GrantPlan
+from licraft.server.checkout.paid_request import PaidRequest, original_request
+from licraft.server.checkout.product_quotas import describe_shortage, restate_for_product
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.server_lease import ServerLease
@@ -56,7 +64,9 @@ class CheckoutDryRun:
         rights: QuotaClaimer,
         admission: AdmissionController,
         obtaining: SeatAcquirer,
+        holders: LargestHolders,
     ) -> None:
+        self._holders = holders
         self._context = context
         self._lease = lease
         self._grants = grants
@@ -93,10 +103,85 @@ class CheckoutDryRun:
         request = CheckoutRequest(feature, count, version=version or None, client=client)
         if options:
             request.options = options.split("\n")
-        check = await self._simulate_checkout(request, client)
+        ways, shares = self._admission.pricing.list_alternatives(request), self._rights.group_shares
+        check = await self._simulate(request, ways, client)
+        if isinstance(check, Check) and check.reason == DenialCode.NO_SEATS:
+            # A real checkout would recall the units that busy servers keep for ended programs.
+            kept = [
+                name for name in dict.fromkeys(w.feature for w in ways) if shares.exist_for(name)
+            ]
+            if kept:
+                await asyncio.gather(*map(shares.recall, kept))
+                check = await self._simulate(request, ways, client)
         if isinstance(check, Check):
             check.contact = self._context.state.contact_for(feature)
         return check
+
+    async def _simulate(
+        self, asked: CheckoutRequest, ways: list[CheckoutRequest], client: ClientInfo
+    ) -> Check | Problem:
+        if any(isinstance(way, PaidRequest) for way in ways):
+            return await self._compare_alternatives(asked, ways, client)
+        return await self._simulate_checkout(asked, client)
+
+    async def _compare_alternatives(
+        self, asked: CheckoutRequest, ways: list[CheckoutRequest], client: ClientInfo
+    ) -> Check | Problem:
+        """Simulate each way to pay for a product, and report the one that a checkout would take."""
+        checks, quotes = [], []
+        for way in ways:
+            request = self._admission.update_price(way, client_fields(client), DEFAULT_OPTIONS)
+            if isinstance(request, Problem):
+                return _denied_result(asked, request)
+            check = await self._simulate_checkout(request, client)
+            if isinstance(check, Problem):
+                return check
+            quote = Quote(request.feature, request.count, asked.count, check.granted, check.unused)
+            quote.reason, quote.detail = check.reason, check.summary or check.detail
+            if isinstance(request, PaidRequest):
+                quote.price = request.price.price.units_for(asked.count) or 0
+                quote.leveled = request.member is not None
+                quote.unused = await self._count_obtainable_units(request, client)
+                check.unused = self._count_affordable_seats(request, client, quote.unused)
+                if check.cause != PRODUCT_CAP:
+                    check.paid = FeatureCount(request.feature, request.count)
+            checks.append(check)
+            quotes.append(quote)
+        chosen = min(checks, key=_rank_outcome)
+        if chosen.paid and chosen.reason == DenialCode.NO_SEATS:
+            holder = await self._holders.describe(ways[checks.index(chosen)])
+            chosen.detail += f"; {holder}" if holder else ""
+        unused = max(check.unused for check in checks)
+        return replace(
+            chosen, feature=asked.feature, count=asked.count, unused=unused, alternatives=quotes
+        )
+
+    async def _count_obtainable_units(self, request: PaidRequest, client: ClientInfo) -> int:
+        """Return the most units that one checkout could get now, if no quota applied."""
+        seats = self._context.state.table.features.get(request.feature)
+        if seats is None or seats.status is not CodeStatus.VALID:
+            return 0
+        others = await self._query_peer_seats(request.feature)
+        waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
+        return self._max_grantable_seats(waiter, request, seats, others)
+
+    def _count_affordable_seats(self, request: PaidRequest, client: ClientInfo, units: int) -> int:
+        """Return the most seats of a product that one checkout could get at a request's price."""
+        key, who = request.price.key, client_fields(client)
+
+        def is_denied(count: int) -> bool:
+            asked = replace(request.asked, count=count)
+            paid = self._admission.pricing.find_request(asked, request.feature, key, may_level=True)
+            if paid is None or paid.price.key != key:
+                return True
+            plan = self._admission.admit(paid, who)
+            if isinstance(plan, Problem) or (plan.needs_seats and paid.count > units):
+                return True
+            return bool(
+                plan.demand and self._rights.predict_denial(paid, plan.demand, plan.checkout)
+            )
+
+        return bisect_left(range(1, MAX_COUNT + 1), True, key=is_denied)
 
     async def _simulate_checkout(
         self, request: CheckoutRequest, client: ClientInfo
@@ -104,10 +189,7 @@ class CheckoutDryRun:
         feature, count, state = request.feature, request.count, self._context.state
         seats = state.table.features.get(feature)
         if seats is None:
-            unknown = self._answers.unknown_feature_error(feature, state)
-            if near := _suggest_feature_names(feature, state.table.features):
-                unknown.detail = f"no feature {feature!r} in this pool; perhaps you mean {near}"
-            return _denied_result(request, unknown)
+            return _denied_result(request, self._explain_missing_feature(request))
         way = self._admission.admit(request, client_fields(client))
         if isinstance(way, Problem):
             return _denied_result(request, way)
@@ -137,6 +219,7 @@ class CheckoutDryRun:
             return self._answers.failover_error(DenialCode.NO_QUORUM, detail)
         parts = [self._grants.lendable_seats(feature), *others.values()]
         waiting, in_use = sum(p.waiting for p in parts), sum(p.in_use for p in parts)
+        in_use += seats.leveled
         if count <= unused:
             return Check(
                 feature,
@@ -152,7 +235,10 @@ class CheckoutDryRun:
         )
         held_back = await self._queue.list_blocked_request_keys(feature)
         left, competing = seats.deployed - in_use, max(0, waiting - len(held_back))
-        if (
+        free = max(0, left - seats.commuters + seats.leveled)
+        if refusal is None and free < count and isinstance(request, PaidRequest):
+            denied.detail = denied.summary = describe_shortage(request, seats, free)
+        elif (
             refusal is None
             and left >= count
             and (kept := self._explain_unavailable_seats(seats, left, competing))
@@ -173,10 +259,22 @@ class CheckoutDryRun:
         check.place = await self._queue.get_queue_position(feature, own_turn)
         check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
         check.usual = self._queue.median_wait_s(feature)
-        holders = await self._views.list_checkouts(feature, None, None, limit=MAX_HOLDERS)
+        held = original_request(request).feature if check.cause == PRODUCT_CAP else feature
+        holders = await self._views.list_checkouts(held, None, None, limit=MAX_HOLDERS)
         if isinstance(holders, AuthorizationList):
             check.holders = holders.authorizations
         return check
+
+    def _explain_missing_feature(self, request: CheckoutRequest) -> Problem:
+        """Return the denial for a feature that has no seats: no price fits, or it is unknown."""
+        feature, state = request.feature, self._context.state
+        if self._admission.pricing.is_product(feature):
+            return self._admission.pricing.explain_denial(request)
+        unknown = self._answers.unknown_feature_error(feature, state)
+        names = chain(state.table.features, self._views.products.names)
+        if near := _suggest_feature_names(feature, names):
+            unknown.detail = f"no feature {feature!r} in this pool; perhaps you mean {near}"
+        return unknown
 
     async def _is_blocked_by_quota(
         self, waiter: Waiter, request: CheckoutRequest, plan: GrantPlan
@@ -193,17 +291,18 @@ class CheckoutDryRun:
         """Return the dry-run result for a checkout that would reuse the user's existing seat.
 
         That seat is either shared with another checkout, or lingering (still reserved for its last
-        holder after a checkin).
+        holder after a checkin). A product that costs no further units needs neither.
         """
         feature, count = request.feature, request.count
         refusal = way.demand and self._rights.predict_denial(request, way.demand, way.checkout)
         if refusal:
             return _denied_result(request, refusal)
-        in_use = sum(
+        in_use = seats.leveled + sum(
             self._grants.in_use(name).get(feature, 0) for name in self._context.state.servers
         )
         check = Check(feature, count, True, count, 0, in_use=in_use, in_service=seats.deployed)
-        check.reuses = "shared" if way.kind is GrantKind.SHARE else "lingering"
+        if way.checkout is not None:
+            check.reuses = "shared" if way.kind is GrantKind.SHARE else "lingering"
         return check
 
     async def _poll_peer_seats_until_stable(
@@ -369,6 +468,8 @@ class CheckoutDryRun:
 def _denied_result(request: CheckoutRequest, problem: Problem) -> Check:
     """Build the dry-run result for a request that would be denied with `problem`."""
     help = suggest_remedy(request, problem)
+    if isinstance(request, PaidRequest):
+        problem = restate_for_product(request, problem)
     return Check(
         request.feature,
         request.count,
@@ -387,7 +488,15 @@ def _denied_result(request: CheckoutRequest, problem: Problem) -> Check:
     )
 
 
-def _suggest_feature_names(name: str, features: dict[str, FeatureSeats]) -> str:
+def _rank_outcome(check: Check) -> tuple[bool, bool, bool]:
+    """Return a sort key that prefers a grant, and then a denial that waiting could cure."""
+    is_short = check.reason == DenialCode.NO_SEATS
+    is_curable = is_short or check.reason == DenialCode.LIMIT_REACHED or bool(check.opens)
+    is_too_large = is_short and check.cause != PRODUCT_CAP and check.count > check.in_service
+    return not check.granted, not (check.granted or is_curable), is_too_large
+
+
+def _suggest_feature_names(name: str, features: Iterable[str]) -> str:
     """Return the feature names that resemble `name`, joined by "or", or "" if there are none."""
     alike = (known for known in features if known[:1].lower() == name[:1].lower())
     known = {each.lower(): each for each in islice(alike, _MAX_NAMES_COMPARED)}

@@ -15,18 +15,25 @@ from math import inf
 from operator import attrgetter
 
 import msgspec
+from msgspec import UNSET
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.events import EventKind
+from licraft.core.prices import Product
+from licraft.core.state import PoolState
+from licraft.schema.events import LINGERING, EventKind
+from licraft.schema.pool import Concern
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import hash_client_id, public_client_info
 from licraft.schema.queue import NON_COMPETING_REASONS, QueuedView, QueueList, WaitReason
 from licraft.server.admin.change_handlers import AdminChangeHandlers
+from licraft.server.admin.deadlocks import Deadlock, UnitsWanted, find_deadlock
+from licraft.server.admin.product_views import ProductViews
+from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
 from licraft.server.events.queue_stats import QueueStats
-from licraft.server.events.stream import EventStream
+from licraft.server.events.stream import EventStream, product_view
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.queue_order import split_queue_key
 from licraft.server.seats.queue_statistics import visible_waiters
@@ -43,14 +50,15 @@ _NAMES_SINCE = 3
 ID.
 """
 _BATCH_SIZE = 500
+_DEADLOCK_CHECK_S = 3.0
 
 
 class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     """A checkout request that is waiting for seats, in the form sent between servers.
 
     `who` is the secret ID with which the client identifies itself. `reason` says why the request
-    waits; it is omitted when it has the default value, and earlier releases neither send nor read
-    it.
+    waits, and `group` names the leveled group that it would join. Earlier releases neither send
+    nor read the fields from `reason` on.
     """
 
     feature: str
@@ -61,16 +69,22 @@ class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     client: ClientIdentity
     server: str
     reason: str = WaitReason.SEATS.value
+    product: Product | None = None
+    group: str = ""
+    may_overtake: bool = False
 
 
 _feature = attrgetter("feature")
 
 
 def _encode_queued_requests(requests: list[QueuedRequest]) -> bytes:
-    """Encode waiting requests for a peer, omitting `reason` where it has the default value."""
-    rows = map(msgspec.structs.astuple, requests)
+    """Encode waiting requests for a peer, omitting the fields that only products need."""
+    astuple = msgspec.structs.astuple
     return msgspec.msgpack.encode(
-        [row[:-1] if row[-1] == WaitReason.SEATS else row for row in rows]
+        [
+            each if each.product else astuple(each)[: -4 if each.reason == WaitReason.SEATS else -3]
+            for each in requests
+        ]
     )
 
 
@@ -107,6 +121,44 @@ class _QueueSnapshot:
         Requests that something else holds back, such as a policy limit, are not counted.
         """
         return place - 1 - bisect_left(self.non_competing_positions[feature], place)
+
+    def find_requests(self, feature: str) -> list[tuple[int, QueuedRequest]]:
+        """Return the requests for a feature or product, with their queue positions."""
+        return [*enumerate(self.queues.get(feature, ()), 1), *self._by_product.get(feature, ())]
+
+    @cached_property
+    def _by_product(self) -> dict[str, list[tuple[int, QueuedRequest]]]:
+        found: dict[str, list[tuple[int, QueuedRequest]]] = {}
+        for queue in self.queues.values():
+            for place, row in enumerate(queue, 1):
+                if row.product is not None:
+                    found.setdefault(row.product.feature, []).append((place, row))
+        return found
+
+    def find_deadlocks(self, state: PoolState) -> list[Deadlock]:
+        """Return the requests that wait for the units of waiting groups, for each feature."""
+        groups = state.rights.groups
+        waiting = {row.group for row in self._rows} & groups.keys()
+        # The units of lingering checkouts become free by themselves.
+        held = {
+            name: groups[name].units
+            for name in waiting
+            if not any(id.startswith(LINGERING) for id in groups[name].members)
+        }
+        # A request with alternatives (`ID`, `ID/1` and so on) may yet be served in another way.
+        ways: dict[str, set[tuple[str, str]]] = {}
+        for row in self._rows if held else ():
+            ways.setdefault(row.who.partition("/")[0], set()).add((row.feature, row.group))
+        found = []
+        for feature in sorted({groups[name].feature for name in held}):
+            queue = (
+                _to_units_wanted(row, held.get(row.group, 0))
+                for row in self.queues.get(feature, ())
+                if row.reason not in NON_COMPETING_REASONS
+                and len(ways[row.who.partition("/")[0]]) == 1
+            )
+            found.append(find_deadlock(feature, state.table.features[feature].deployed, queue))
+        return [deadlock for deadlock in found if deadlock is not None]
 
     def find_client_requests(self, id: str) -> list[tuple[int, QueuedRequest]]:
         """Return a client's waiting requests with their queue positions.
@@ -151,7 +203,12 @@ class PoolQueue:
         grants: GrantManager,
         events: EventStream,
         changes: AdminChangeHandlers,
+        products: ProductViews,
     ) -> None:
+        self._products = products
+        self._deadlock_check = IntervalTimer(_DEADLOCK_CHECK_S)
+        self._suspected: set[str] = set()
+        self._deadlocks: list[Deadlock] = []
         self._context = context
         self._grants = grants
         self._changes = changes
@@ -170,10 +227,16 @@ class PoolQueue:
         of that ID, which this list shows.
         """
         listing = await self._cached_snapshot()
+        paid_with = self._products.list_counted_features(feature)
         if id:
             rows = [
-                row for row in listing.find_client_requests(id) if feature in ("", row[1].feature)
+                (place, row)
+                for place, row in listing.find_client_requests(id)
+                if feature in ("", row.feature, row.product and row.product.feature)
             ]
+            total = len(rows)
+        elif paid_with:
+            rows = listing.find_requests(feature)
             total = len(rows)
         else:
             queues = [listing.queues.get(feature, [])] if feature else [*listing.queues.values()]
@@ -184,13 +247,45 @@ class PoolQueue:
             for place, one in rows[:limit]
         ]
         now_s = self._context.clock.wall()
-        since_s = min(now_s, listing.oldest_s.get(feature, now_s))
-        features = [feature] if feature else self._stats.features_with_waits
-        usual = {name: seconds for name in features if (seconds := self.median_wait_s(name))}
-        pace_s = self._stats.average_wait_per_seat_s(feature, since_s, now_s)
-        return QueueList(
-            found, total, usual, listing.silent, pace_s, self._stats.checkout_durations_s(feature)
-        )
+        # A product without seats waits as long as its units do.
+        queued = paid_with[0] if self._products.is_without_seats(feature) else feature
+        since_s = min(now_s, listing.oldest_s.get(queued, now_s))
+        names = {feature: queued} if feature else {f: f for f in self._stats.features_with_waits}
+        usual = {name: seconds for name, of in names.items() if (seconds := self.median_wait_s(of))}
+        pace_s = self._stats.average_wait_per_seat_s(queued, since_s, now_s)
+        held = self._stats.checkout_durations_s(queued)
+        deadlocks = [
+            each.text
+            for each in self._deadlocks
+            if feature in ("", each.feature) or each.feature in paid_with
+        ]
+        return QueueList(found, total, usual, listing.silent, pace_s, held, deadlocks or UNSET)
+
+    def tick(self) -> None:
+        """Look for deadlocks from time to time, while leveled groups exist and requests wait."""
+        context = self._context
+        if not (context.state.rights.groups or self._suspected):
+            return
+        if self._deadlock_check.start_if_due(context.now()):
+            is_waiting = any(server.waiting for server in context.state.servers.values())
+            if is_waiting and context.state.rights.groups:
+                context.tasks.start(self._check_for_deadlocks())
+            else:
+                self._suspected, self._deadlocks = set(), []
+
+    async def _check_for_deadlocks(self) -> None:
+        """Report those deadlocks that the previous check has found as well.
+
+        The servers' queues and the groups are not read at the same instant, so a single check can
+        take a request that has just been served for one that is stuck.
+        """
+        found = (await self._cached_snapshot()).find_deadlocks(self._context.state)
+        self._deadlocks = [each for each in found if each.feature in self._suspected]
+        self._suspected = {each.feature for each in found}
+
+    def deadlock_alerts(self) -> list[Concern]:
+        """Return an alert for each feature whose units leveled groups hold and wait for."""
+        return [each.to_alert() for each in self._deadlocks]
 
     async def get_queue_position(self, feature: str, turn: int) -> int:
         """Return the position of a waiting request in a feature's pool-wide queue.
@@ -253,6 +348,7 @@ class PoolQueue:
             seconds=request.timeouts.deadline_s - request.began_s,
             reason=request.wait_reason.value,
             place=place,
+            product=product_view(request.condition.product),
         )
 
     async def _list_local_requests(self) -> list[QueuedRequest]:
@@ -312,7 +408,15 @@ def _to_queued_request(waiter: Waiter, server: str, ahead_s: float) -> QueuedReq
         waiter.client,
         server,
         reason,
+        standing.product,
+        standing.level_group,
+        standing.may_overtake,
     )
+
+
+def _to_units_wanted(one: QueuedRequest, held: int) -> UnitsWanted:
+    product = one.product.feature if one.product else ""
+    return UnitsWanted(one.client, product, one.count, one.may_overtake, one.group, held)
 
 
 def _to_queued_view(one: QueuedRequest, place: int, ahead: int) -> QueuedView:
@@ -328,4 +432,5 @@ def _to_queued_view(one: QueuedRequest, place: int, ahead: int) -> QueuedView:
         priority,
         one.reason,
         ahead,
+        product_view(one.product),
     )

@@ -13,6 +13,8 @@ import asyncio
 from collections import deque
 from math import ceil
 
+from msgspec import UNSET
+
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.pool_held_seats import (
     HoldPurpose,
@@ -30,6 +32,7 @@ from licraft.server.checkout.sharing import SharedSeatManager
 from licraft.server.checkout.termination import SELF_RELEASE, CheckoutTerminator
 from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.server.context import ServerContext
+from licraft.server.events.stream import product_view
 from licraft.server.seats.ledger_messages import CheckoutQuery, ReportedCheckout
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.util.user_host_matching import is_same_user, normalize_user
@@ -83,10 +86,11 @@ class OwnCheckoutsHandler:
                 public_client_info(kept.client),
                 _offline_seat_message(kept),
                 False,
+                product_view(kept.product) or UNSET,
             )
             for id, kept in state.kept.items()
             if kept.purpose is HoldPurpose.OFFLINE
-            and feature in ("", kept.feature)
+            and feature in ("", kept.feature, kept.requested_feature)
             and is_same_user(user, kept.client.user)
         ]
         return OwnSeatList([each for each in seats if is_same_user(user, each.client.user)])
@@ -126,14 +130,17 @@ class OwnCheckoutsHandler:
             self._released.is_released(held.id, held.granted_at_s),
         )
         why = refusal.detail if refusal is not None and not releasing else ""
-        return OwnSeat(
-            held.id, held.feature, held.count, public_client_info(held.client), why, releasing
-        )
+        client, product = public_client_info(held.client), product_view(held.product) or UNSET
+        return OwnSeat(held.id, held.feature, held.count, client, why, releasing, product)
 
     def _check_releasable(self, held: ReportedCheckout) -> Problem | None:
         """Return an error if the checkout's user may not release it, otherwise None."""
-        feature, client = held.feature, public_client_info(held.client)
-        if self._rules.find_rule(SELF_RELEASE, feature, client) is None:
+        product, client = (
+            held.product.feature if held.product else "",
+            public_client_info(held.client),
+        )
+        feature = product or held.feature
+        if self._rules.find_rule(SELF_RELEASE, held.feature, client, product=product) is None:
             detail = (
                 f"the policy has no `{SELF_RELEASE}` rule for this seat of {feature}: close the "
                 "application, or ask an administrator to revoke the seat"
@@ -146,7 +153,7 @@ class OwnCheckoutsHandler:
             detail = (
                 f"this seat is booked for job {job_of_checkout(held.id)}: end the job to free it"
             )
-        elif self._sharing.is_shared_across_users(feature):
+        elif not product and self._sharing.is_shared_across_users(feature):
             cause = "shared"
             detail = f"other users may share this seat of {feature}: close your application instead"
         else:

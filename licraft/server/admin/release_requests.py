@@ -11,7 +11,10 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from math import ceil
 
+from msgspec import UNSET
+
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.prices import requested_feature
 from licraft.schema.checkouts import AskNote, ClientInfo, HeartbeatAnswer, HeartbeatRequest
 from licraft.schema.events import LINGERING, EventKind, PoolEvent
 from licraft.schema.problems import Problem
@@ -20,7 +23,7 @@ from licraft.schema.release_requests import Ask, AskList, AskRequest
 from licraft.server.checkout.heartbeat import HeartbeatsResult
 from licraft.server.checkout.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.context import ServerContext
-from licraft.server.events.stream import EventStream, StoredEvent
+from licraft.server.events.stream import EventStream, StoredEvent, product_view
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.util.text_input import to_safe_line
@@ -76,7 +79,8 @@ class ReleaseRequests:
             return refusal
         self._callers.append((self._expiry_time_s(), CLIENT_ADDRESS.get()))
         client, note = public_client_info(held.client), to_safe_line(request.note)
-        text = f"{by} asks {client.user or client.host or 'its holder'} for {held.feature}"
+        wanted = requested_feature(held.feature, held.product)
+        text = f"{by} asks {client.user or client.host or 'its holder'} for {wanted}"
         event = self._events.emit(
             EventKind.ASKED,
             f"{text}: {note}" if note else text,
@@ -85,6 +89,7 @@ class ReleaseRequests:
             client=client,
             help=note,
             asker=by,
+            product=product_view(held.product),
         )
         return _request_from_event(event)
 
@@ -98,7 +103,7 @@ class ReleaseRequests:
             [
                 ask
                 for _, ask in reversed(self._requests.values())
-                if feature in ("", ask.feature)
+                if feature in ("", ask.feature, ask.product and ask.product.feature)
                 and (not user or matches_user(user, ask.client.user))
             ]
         )
@@ -177,4 +182,13 @@ class ReleaseRequests:
 
 def _request_from_event(event: PoolEvent) -> Ask:
     client = event.client or ClientInfo()
-    return Ask(event.id, event.time, event.checkout, event.feature, client, event.asker, event.help)
+    return Ask(
+        event.id,
+        event.time,
+        event.checkout,
+        event.feature,
+        client,
+        event.asker,
+        event.help,
+        event.product or UNSET,
+    )

@@ -86,7 +86,8 @@ class SettingsRestorer:
         state = self._context.state
         licensed = {name for name, seats in state.table.features.items() if not seats.is_removed}
         own = extract_backup(replace(state, kept={}, bookings={}))
-        steps = list(_diff_pool_settings(own, saved, licensed))
+        products = {code.feature for code in state.license.codes if code.price}
+        steps = list(_diff_pool_settings(own, saved, licensed | products))
         for name, seats in saved.table.features.items():
             if name in licensed:
                 steps += _diff_feature_settings(own.table.features[name], seats, state)

@@ -137,7 +137,10 @@ class UsageHistory:
                 day = _to_feature_history(long[name], len(long[name]) // _VALUES_PER_SAMPLE)
                 if seats.overdraft or any(day.waiting) or any(day.denied):
                     advice.analyze_feature(
-                        name, day, seats.entitled if seats.overdraft else None, offline
+                        name,
+                        day,
+                        seats.entitled if seats.overdraft else None,
+                        offline - seats.leveled,
                     )
             if number % _BATCH_SIZE == 0:
                 yield

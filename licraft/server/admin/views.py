@@ -19,7 +19,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import CodeStatus, license_code_statuses
 from licraft.core.license_terms import parse_terms
 from licraft.core.server_priority_list import priority_list
-from licraft.core.state import ServerState
+from licraft.core.state import PoolState, ServerState
 from licraft.licensing.codes import code_view
 from licraft.schema.audit import AuditLine, AuditView, parse_audit_change
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, WaitingFor
@@ -39,10 +39,12 @@ from licraft.schema.pool import PoolInstanceView, PoolView
 from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.servers import Readiness, ServerView
+from licraft.server.admin.product_views import ProductViews
 from licraft.server.admin.withheld_seats import IdleReservedSeatCounter
 from licraft.server.checkout.responses import ResponseBuilder, explain_license_status
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
+from licraft.server.events.stream import product_view
 from licraft.server.health.checks import HealthChecks
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.terms import COUNTING_MIN_VERSION
@@ -77,7 +79,9 @@ class PoolViews:
         answers: ResponseBuilder,
         trouble: HealthChecks,
         kept: IdleReservedSeatCounter,
+        products: ProductViews,
     ) -> None:
+        self.products = products
         self._context = context
         self._lease = lease
         self._grants = grants
@@ -203,7 +207,9 @@ class PoolViews:
         return FeatureList(found)
 
     def get_feature(self, name: str) -> FeatureView | Problem:
-        """Return one feature, or a 404 `unknown_feature` error."""
+        """Return one feature or product, or a 404 `unknown_feature` error."""
+        if self.products.is_without_seats(name):
+            return self.products.build_feature_view(name)
         seats = self._context.state.table.features.get(name)
         if seats is None or seats.is_removed:
             return self._answers.unknown_feature_error(name, self._context.state)
@@ -211,12 +217,13 @@ class PoolViews:
 
     def list_rules(self, name: str) -> RuleList | Problem:
         """Return the policy rules that apply to a feature, or a 404 `unknown_feature` error."""
-        seats = self._context.state.table.features.get(name)
-        if seats is None or seats.is_removed:
+        is_product = self.products.is_without_seats(name)
+        counted = self.products.list_counted_features(name)[0] if is_product else name
+        seats = self._context.state.table.features.get(counted)
+        if not is_product and (seats is None or seats.is_removed):
             return self._answers.unknown_feature_error(name, self._context.state)
-        return self._kept.list_rules(
-            seats, sum(used.get(name, 0) for used in self._seats_in_use_by_server().values())
-        )
+        in_use = sum(used.get(counted, 0) for used in self._seats_in_use_by_server().values())
+        return self._kept.list_rules(name, seats, in_use)
 
     def _seats_in_use_by_server(self) -> InUse:
         return {server: self._grants.in_use(server) for server in self._context.state.servers}
@@ -241,13 +248,14 @@ class PoolViews:
             self._keeper.expiry.last_licensed_day(seats),
         )
         used = sum(view.in_use for view in servers.values())
+        products = self.products.list_products(seats.feature)
         return FeatureView(
             feature=seats.feature,
             version=seats.version,
             entitled=seats.entitled,
             deployed=seats.deployed,
             free=seats.free,
-            in_use=used,
+            in_use=used + seats.leveled,
             commuters=seats.commuters,
             waiting=len(queue.waiters) if queue else 0,
             denied=queue.denied if queue else 0,
@@ -283,6 +291,9 @@ class PoolViews:
             wanted=wanted_seats(counts),
             versions=self._build_version_views(seats, used),
             by_options=self._build_option_views(seats.feature),
+            leveled=seats.leveled if products else UNSET,
+            products=products or UNSET,
+            prices=self.products.list_prices(seats.feature) or UNSET,
         )
 
     def _build_option_views(self, feature: str) -> list[OptionSeatsView]:
@@ -379,7 +390,7 @@ class PoolViews:
         for name, part in zip(names, parts, strict=True):
             for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
                 lines += [
-                    (line.granted_at_s, _build_checkout_view(name, line))
+                    (line.granted_at_s, _build_checkout_view(name, line, self._context.state))
                     for line in part.checkouts[start : start + _LINES_AT_ONCE]
                     # Servers of older releases do not apply the filter.
                     if wanted.matches_client(line.client)
@@ -479,13 +490,18 @@ def _format_date(day: date | None) -> str | None:
     return day.isoformat() if day else None
 
 
-def _build_checkout_view(server: str, line: ReportedCheckout) -> AuthorizationView:
+def _build_checkout_view(
+    server: str, line: ReportedCheckout, state: PoolState
+) -> AuthorizationView:
+    # A server that is down does not report that a group's charge has been split differently.
+    claim = state.rights.held.get(line.id) if line.product and line.product.is_leveled else None
     return AuthorizationView(
         id=line.id,
         feature=line.feature,
-        count=line.count,
+        count=line.count if claim is None else claim.count,
         client=public_client_info(line.client),
         server=server,
         granted_at=format_timestamp(line.granted_at_s),
         last_heartbeat=format_timestamp(line.heard_at_s),
+        product=product_view(line.product) or UNSET,
     )

@@ -43,14 +43,21 @@ class IdleReservedSeatCounter:
             seats.deployed, max(0, unused), reserved
         )
 
-    def list_rules(self, seats: FeatureSeats, in_use: int) -> RuleList:
-        """List a feature's policy rules, with the used and idle seats under each rule."""
+    def list_rules(self, feature: str, seats: FeatureSeats | None, in_use: int) -> RuleList:
+        """List a feature's policy rules, with the used and idle seats under each rule.
+
+        For a product without seats, `seats` and `in_use` are those of its units, in which its
+        reservations are counted.
+        """
         policy, counts = self._rules.policy, self._replicated.state.rights.counts
-        found = policy.rules_for(seats.feature)
-        idle = self.idle_reserved_seats(seats, in_use)
+        found = policy.rules_for(feature)
+        idle = self.idle_reserved_seats(seats, in_use) if seats else {}
         views = []
         for rule in found[:MAX_RULES_LISTED]:
-            key = f"{seats.feature}/line {rule.line}"
+            key = f"{feature}/line {rule.line}"
+            if rule.verb == "reserve" and seats is not None and seats.feature != feature:
+                own = f"{seats.feature}/line {rule.line}"  # The rule covers both names.
+                key = own if own in idle else f"{seats.feature}/{key}"
             together = rule.verb == "limit" and not (rule.each or rule.each_host)
             counted = rule.verb == "reserve" or together
             held = counts.get(key, 0) - counts.get(share_counter(key), 0) if counted else None

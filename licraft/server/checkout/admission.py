@@ -38,7 +38,7 @@ from licraft.server.checkout.paid_request import (
 )
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
-from licraft.server.checkout.product_quotas import describe_price
+from licraft.server.checkout.product_quotas import describe_price, describe_shortage
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder, explain_borrowing_limit
 from licraft.server.checkout.seat_modes import SeatModes
@@ -370,12 +370,11 @@ class AdmissionController:
         """Make a denial say what a product costs, and how many units are free."""
         # The search for units has brought all that are unused to this server.
         free = seats.free + self._grants.grantable_seats(self._grants.queue(seats.feature))
-        if request.count > seats.deployed:
-            rest = f"the pool has only {seats.deployed}"
-        elif free >= request.count:
-            rest = "the free ones go to requests that are ahead in the queue"
-        else:
-            rest = f"{free} {'is' if free == 1 else 'are'} free"
-            rest += explain_borrowing_limit(seats, self._grants.server, request.count)
+        text = describe_shortage(request, seats, free)
+        if free >= request.count:
+            text = describe_price(request)
+            text += " and the free ones go to requests that are ahead in the queue"
+        elif request.count <= seats.deployed:
+            text += explain_borrowing_limit(seats, self._grants.server, request.count)
             denial.in_use = seats.deployed - free
-        denial.detail = denial.summary = f"{describe_price(request)} and {rest}"
+        denial.detail = denial.summary = text

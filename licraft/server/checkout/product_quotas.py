@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.quota import ProductQuota, ProductQuotaKind, QuotaClaim
@@ -113,6 +114,13 @@ def describe_price(request: PaidRequest) -> str:
     name = product.feature if product.seats == 1 else f"{product.feature} ({product.seats} seats)"
     is_difference = member is not None and request.count != member.units
     return f"{name} needs {request.count} {'more ' if is_difference else ''}{request.feature}"
+
+
+def describe_shortage(request: PaidRequest, seats: FeatureSeats, free: int) -> str:
+    """Return what a request costs and what there is, as in `sim needs 25 units and 12 are free`."""
+    if request.count > seats.deployed:
+        return f"{describe_price(request)} and the pool has only {seats.deployed}"
+    return f"{describe_price(request)} and {free} {'is' if free == 1 else 'are'} free"
 
 
 def restate_for_product(request: PaidRequest, problem: Problem) -> Problem:

@@ -13,6 +13,7 @@ from collections.abc import Callable
 import msgspec
 
 from licraft.core.commands import RenewLease
+from licraft.core.prices import ProductUse
 from licraft.core.wait_queue import WaitCounts
 from licraft.replication.engine import EngineStatus
 from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
@@ -43,16 +44,18 @@ class LeaseRenewer:
         lease: ServerLease,
         in_use: Callable[[], dict[str, int]],
         waiting: Callable[[], dict[str, WaitCounts]],
+        products: Callable[[], tuple[ProductUse, ...]],
     ) -> None:
         """Create the lease renewer.
 
-        `in_use` and `waiting` return the seats in use and the waiting requests, which each renewal
-        reports.
+        `in_use`, `waiting` and `products` return the seats in use, the waiting requests and the use
+        of products, which each renewal reports.
         """
         self._context = context
         self._lease = lease
         self._in_use = in_use
         self._waiting = waiting
+        self._products = products
         self._leads = False
         context.peers.register(RENEWAL_RPC, lambda *_: self.handle_renewal_request())
 
@@ -79,7 +82,7 @@ class LeaseRenewer:
         return self._build_renewal() if self._lease.should_renew() else None
 
     def _build_renewal(self) -> RenewLease:
-        return self._lease.build_renewal(self._in_use(), self._waiting())
+        return self._lease.build_renewal(self._in_use(), self._waiting(), self._products())
 
     async def _renew_leases(self, status: EngineStatus) -> None:
         third_s = self._lease.state.lease_s / 3

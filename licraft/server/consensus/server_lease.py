@@ -15,6 +15,7 @@ from licraft.core import state_version
 from licraft.core.commands import FormPool, Member, RenewLease, ServerUp
 from licraft.core.events import ServerCameUp
 from licraft.core.leases import lease_expiry_time, ledger_recovery_end
+from licraft.core.prices import ProductUse
 from licraft.core.state import PoolState, ServerState, ServerStatus
 from licraft.core.wait_queue import WaitCounts
 from licraft.errors import DataError, InvariantBroken
@@ -201,13 +202,18 @@ class ServerLease:
         """Return whether this server should keep renewing its lease."""
         return self.is_up and not self._stopped and not self.leaving and self.health.may_renew()
 
-    def build_renewal(self, in_use: dict[str, int], waiting: dict[str, WaitCounts]) -> RenewLease:
+    def build_renewal(
+        self,
+        in_use: dict[str, int],
+        waiting: dict[str, WaitCounts],
+        products: tuple[ProductUse, ...] = (),
+    ) -> RenewLease:
         """Build the next `RenewLease` command, which also reports usage and waiting requests."""
         now = self._now()
         serial, time_s = self._lease.record_proposal(now), self._time.time_to_report_s(now)
         name, real_s, slow_disk = self._config.server, self._time.wall_s, self.health.slow_disk
         return RenewLease(
-            name, self.incarnation, serial, in_use, time_s, real_s, slow_disk, waiting
+            name, self.incarnation, serial, in_use, time_s, real_s, slow_disk, waiting, products
         )
 
     def on_renewal_committed(self, serial: int) -> None:

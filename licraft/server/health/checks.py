@@ -52,6 +52,7 @@ class HealthChecks:
         usage_log: UsageLog,
         events: EventStream,
         advice: Callable[[], list[Concern]],
+        deadlocks: Callable[[], list[Concern]],
     ) -> None:
         self._context = context
         self._keeper = keeper
@@ -61,6 +62,7 @@ class HealthChecks:
         self._prover = prover
         self._usage_log = usage_log
         self._advice = advice
+        self._deadlocks = deadlocks
         self.gossip = HealthGossip(context, self.build_local_report)
         self._servers = ServerAlerts(context, lease, self.gossip)
         self.describe_local_state = self._servers.describe_local_state
@@ -101,6 +103,7 @@ class HealthChecks:
             *self._configuration_alerts(),
             *self._clock_alerts(),
             *self._license_alerts(),
+            *self._deadlocks(),
             *self._token_mismatch_alerts(),
             *self._component_alerts(),
             *self.notifier.channel_alerts(),

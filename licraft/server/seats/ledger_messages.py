@@ -10,6 +10,7 @@ from typing import TypeVar
 import msgspec
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.prices import Product
 from licraft.server.consensus.rpc import Codec, Rpc, msgpack_codec
 from licraft.util.user_host_matching import matches_user
 
@@ -21,7 +22,10 @@ LIST_LIMIT = 10_000
 
 
 class ReportedCheckout(msgspec.Struct, array_like=True, gc=False):
-    """A checkout as it is sent between servers. Times are in Unix seconds."""
+    """A checkout as it is sent between servers. Times are in Unix seconds.
+
+    For a leveled checkout, `count` is its part of its group's charge.
+    """
 
     id: str
     feature: str
@@ -29,6 +33,12 @@ class ReportedCheckout(msgspec.Struct, array_like=True, gc=False):
     client: ClientIdentity
     granted_at_s: float
     heard_at_s: float
+    product: Product | None = None
+
+    @property
+    def units(self) -> int:
+        """The seats that it accounts for, as for a checkout in the ledger."""
+        return self.count
 
 
 class LedgerReport(msgspec.Struct, tag="report", array_like=True):
@@ -69,8 +79,8 @@ class CheckoutQuery(msgspec.Struct, tag="search", array_like=True):
     """A query for the checkouts of `server`, sent to that server or to the leader.
 
     `user` is matched in the same way as in policies. `text` is a substring of the user, host or
-    application name. Empty fields match all. Only servers that support version 3 of the replicated
-    state format understand this query.
+    application name. `feature` may also be a product. Empty fields match all. Only servers that
+    support version 3 of the replicated state format understand this query.
     """
 
     server: str
@@ -92,6 +102,10 @@ class CheckoutQuery(msgspec.Struct, tag="search", array_like=True):
         names = user, host, app
         known = not self.user or matches_user(self.user, user)
         return known and any(self.text in name.casefold() for name in names)
+
+
+class LargestCheckoutQuery(CheckoutQuery, tag="largest"):
+    """A query for only the largest matching checkout. It needs state version 4."""
 
 
 class RevokePeerRequest(msgspec.Struct, tag="strike", array_like=True):
@@ -139,10 +153,6 @@ class CheckoutQueryResult(CheckoutListing):
     it.
     """
 
-    def without_total(self) -> CheckoutListing:
-        """Return this result without its total match count, as older releases expect it."""
-        return CheckoutListing(self.checkouts, self.truncated, self.as_of_s)
-
 
 class LedgerReportAck(msgspec.Struct, array_like=True):
     """The leader's response to a `LedgerReport`.
@@ -185,12 +195,21 @@ def _declare_ledger_rpc(
     return Rpc(b"", msgpack_codec(request), response, since, flushes_ledger=True, tag=tag)
 
 
-_WITHOUT_TOTAL = msgpack_codec(CheckoutQueryResult, lambda found: encode(found.without_total()))
+def _encode_plain_listing(found: CheckoutQueryResult) -> bytes:
+    """Encode a `CheckoutListing` as older releases do: without the total or empty products."""
+    rows = [
+        each if each.product else msgspec.structs.astuple(each)[:-1] for each in found.checkouts
+    ]
+    return encode((rows, found.truncated, found.as_of_s))
+
+
+_WITHOUT_TOTAL = msgpack_codec(CheckoutQueryResult, _encode_plain_listing)
 
 REPORT_RPC = _declare_ledger_rpc(LedgerReport, msgpack_codec(LedgerReportAck))
 LIST_OWN_RPC = _declare_ledger_rpc(ListLedgerRequest, _WITHOUT_TOTAL)
 LIST_REPORTED_RPC = _declare_ledger_rpc(ListReportedRequest, _WITHOUT_TOTAL)
 SEARCH_RPC = _declare_ledger_rpc(CheckoutQuery, msgpack_codec(CheckoutQueryResult), since=3)
+LARGEST_RPC = _declare_ledger_rpc(LargestCheckoutQuery, msgpack_codec(CheckoutQueryResult), since=4)
 REVOKE_RPC = _declare_ledger_rpc(RevokePeerRequest, msgpack_codec(RevokePeerResponse))
 TOMBSTONES_RPC = _declare_ledger_rpc(
     EndedCheckoutsReport, msgpack_codec(RevokePeerResponse), since=3

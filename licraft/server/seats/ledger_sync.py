@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from heapq import nlargest
 from itertools import islice
 from operator import attrgetter
 from typing import TypeVar
@@ -24,6 +25,7 @@ from licraft.server.events.stream import BUSY
 from licraft.server.seats import ledger_messages
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_messages import (
+    LARGEST_RPC,
     LIST_LIMIT,
     LIST_OWN_RPC,
     LIST_REPORTED_RPC,
@@ -35,6 +37,7 @@ from licraft.server.seats.ledger_messages import (
     CheckoutQuery,
     CheckoutQueryResult,
     EndedCheckoutsReport,
+    LargestCheckoutQuery,
     LedgerReport,
     LedgerReportAck,
     LendableSeats,
@@ -110,6 +113,7 @@ class LedgerSync:
             LIST_REPORTED_RPC, lambda _, request: self._handle_list_request(request.server, request)
         )
         peers.register(SEARCH_RPC, lambda _, search: self._query_locally(search))
+        peers.register(LARGEST_RPC, lambda _, search: self._query_locally(search))
         peers.register(REVOKE_RPC, self._handle_revoke_request)
         peers.register(TOMBSTONES_RPC, self._add_tombstones)
         peers.register(UNUSED_RPC, lambda _, request: grants.lendable_seats(request.feature))
@@ -237,7 +241,9 @@ class LedgerSync:
     def _to_reported_checkout(self, a: LedgerCheckout) -> ReportedCheckout:
         heard_ago_s = self._context.now() - a.heard_s
         heard_at_s = self._context.clock.wall() - heard_ago_s
-        return ReportedCheckout(a.id, a.feature, a.count, a.client, a.granted_at_s, heard_at_s)
+        return ReportedCheckout(
+            a.id, a.feature, a.units, a.client, a.granted_at_s, heard_at_s, a.product
+        )
 
     # -- handling peer requests ---------------------------------------------------------------
 
@@ -281,7 +287,7 @@ class LedgerSync:
             return await self._query_peer_ledger_copy(search)
         heard_s = self._context.now() - search.silent_s
         is_silent = (lambda a: a.heard_s <= heard_s) if search.silent_s else None
-        chosen, total = await _select_oldest_matches(iter(self._grants.ledger), search, is_silent)
+        chosen, total = await _select_matches(iter(self._grants.ledger), search, is_silent)
         lines: list[ReportedCheckout] = []
         for start in range(0, len(chosen), _CHUNK):
             lines += map(self._to_reported_checkout, chosen[start : start + _CHUNK])
@@ -300,7 +306,7 @@ class LedgerSync:
             )  # No client relies on them any longer.
         gone = server.gone if server is not None else {}
         there = (checkout for checkout in ledger if checkout.id not in gone)
-        chosen, total = await _select_oldest_matches(there, search)
+        chosen, total = await _select_matches(there, search)
         return CheckoutQueryResult(chosen, total > 0, ledger.as_of_s, total)
 
     # -- sending peer requests ----------------------------------------------------------------
@@ -335,6 +341,8 @@ class LedgerSync:
     async def _query_peer(self, search: CheckoutQuery, asked: str) -> CheckoutQueryResult:
         """Query a peer's checkouts, or request a plain listing if its release has no queries."""
         peers = self._context.peers
+        if isinstance(search, LargestCheckoutQuery):
+            return await peers.call(asked, LARGEST_RPC, search, _RPC_TIMEOUT_S)
         searches = search.text or search.id or search.silent_s or search.from_s
         if (searches or search.limit < LIST_LIMIT) and peers.supports(asked, SEARCH_RPC):
             return await peers.call(asked, SEARCH_RPC, search, _RPC_TIMEOUT_S)
@@ -383,6 +391,11 @@ class LedgerSync:
         return any(isinstance(answer, list) and answer for answer in answers), silent
 
 
+def rank_by_size(checkout: LedgerCheckout | ReportedCheckout) -> tuple[int, float]:
+    """Return a sort key by which the greatest checkout is the oldest of the largest."""
+    return checkout.units, -checkout.granted_at_s
+
+
 def _split_into_reports(
     changes: Iterable[Mapping[str, LedgerCheckout | None]],
 ) -> Iterator[list[tuple[str, LedgerCheckout | None]]]:
@@ -393,7 +406,7 @@ def _split_into_reports(
             yield piece
 
 
-async def _select_oldest_matches(
+async def _select_matches(
     ledger: Iterator[CheckoutT],
     search: CheckoutQuery,
     only: Callable[[CheckoutT], bool] | None = None,
@@ -401,7 +414,8 @@ async def _select_oldest_matches(
     """Return the oldest matching checkouts, and a count that shows whether any were omitted.
 
     The count is 0 if all matches are returned, and otherwise the total number of matches. The scan
-    yields to the event loop between chunks, so requests are still served.
+    yields to the event loop between chunks, so requests are still served. A `LargestCheckoutQuery`
+    returns the oldest of the largest matches.
     """
     chosen: list[CheckoutT] = []
     in_order, total, limit = 0, 0, search.limit
@@ -411,11 +425,13 @@ async def _select_oldest_matches(
         found = [
             a
             for a in (filter(only, some) if only else some)
-            if search.feature in ("", a.feature)
+            if search.feature in ("", a.feature, a.product and a.product.feature)
             and search.id in ("", a.id)
             and a.granted_at_s >= search.from_s
             and (is_for_all or search.matches_client(a.client))
         ]
+        if isinstance(search, LargestCheckoutQuery):
+            chosen, found = nlargest(1, chosen + found, key=rank_by_size), []
         total += len(found)
         chosen += [a for a in found if a.granted_at_s <= newest_s]
         if len(chosen) > in_order + _SORT_BATCH_SIZE:
