@@ -228,6 +228,20 @@ async def test_offline_seats_and_bookings_show_their_price():
                 assert (seat.offline, seat.feature, seat.paid) == (True, "sim", paid)
 
 
+async def test_requests_for_a_product_and_for_its_units_have_their_own_positions():
+    async with open_pool(seats={"units": 25}, prices=[SIM]) as pool, pool.client() as client:
+        seat, places, waiting = await client.checkout("sim"), [], []
+        for feature in ("sim", "units", "sim"):
+            checkout = client.checkout(feature, wait=30, on_waiting=lambda at, _: places.append(at))
+            waiting.append(asyncio.create_task(checkout))
+            await pool.advance(0.2)
+        await pool.advance(12)
+        assert places[-1] == 3
+        assert sorted(set(places)) == [1, 2, 3]
+        await seat.checkin()
+        await asyncio.gather(*waiting, return_exceptions=True)
+
+
 async def test_proof_is_for_the_alternative_that_was_granted(unknown):
     async with open_pool(*unknown) as pool:
         bound = {"pool_key": pool.server("alpha").state.pool_key}
