@@ -28,6 +28,7 @@ HOT = """
     licraft/core/ledger.py
     licraft/server/checkout/policy_evaluator.py
     licraft/server/checkout/admission.py
+    licraft/server/checkout/pricing.py
     licraft/server/checkout/responses.py
     licraft/server/checkout/acquire_request.py
     licraft/server/checkout/checkout_handler.py

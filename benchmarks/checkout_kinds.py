@@ -74,6 +74,7 @@ KINDS = {
     "proof": CheckoutKind("proof", _unlimited(proofs=True), has_policy=False),
     "fixed-price": _priced("fixed price", _unlimited(FIXED_PRICE_PRODUCT)),
     "leveled": _priced("leveled", _unlimited(LEVELED_PRODUCT)),
+    "leveled-new": _priced("leveled, new users", _unlimited(LEVELED_PRODUCT, pattern="new")),
     "limit-cold": CheckoutKind("limit, leader, no warm-up", _limited(), is_cold=True),
     "limit-leader": CheckoutKind("limit, leader", _limited()),
     "limit-follower": CheckoutKind("limit, follower", _limited(servers="follower")),

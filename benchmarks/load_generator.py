@@ -18,7 +18,7 @@ from functools import cache
 from pathlib import Path
 from typing import Literal
 
-from benchmarks.systems import FEATURE, LIMITED_FEATURE, Endpoint, pin_to_core
+from benchmarks.systems import FEATURE, LEVELED_PRODUCT, LIMITED_FEATURE, Endpoint, pin_to_core
 
 _CORE = 1
 
@@ -141,7 +141,7 @@ def run_load(
 def warm_up(system: str, served: Endpoint, connections: int, workload: Workload) -> LoadResult:
     """Run a workload for a second, or for longer if licraft needs that to have seen every user."""
     load = run_load(system, served, connections, 1.0, workload=workload)
-    has_shares = system == "licraft" and workload.feature == LIMITED_FEATURE
+    has_shares = system == "licraft" and workload.feature in (LIMITED_FEATURE, LEVELED_PRODUCT)
     if has_shares and workload.pattern != "new":
         load = run_load(system, served, connections, 3.0, workload=workload).add_failures(load)
     return load

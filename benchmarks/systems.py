@@ -41,7 +41,7 @@ from licraft.server.consensus.pool_key import PoolKey
 FEATURE = "cad"
 LIMITED_FEATURE = "sim"
 USER_LIMIT = 2
-UNITS, PRICE = "units", 5
+UNITS, UNIT_COUNT, PRICE = "units", 100_000, 5
 FIXED_PRICE_PRODUCT, LEVELED_PRODUCT = "solve", "mesh"
 POOL = "bench"
 SEATS = 1000
@@ -245,7 +245,7 @@ def run_pinned_licraft(
 ) -> Iterator[Endpoint]:
     """Run a pool with default settings on one core, and yield the leader's endpoint."""
     features = {FEATURE: seats} | ({LIMITED_FEATURE: seats} if setup.user_limit else {})
-    features |= {UNITS: seats * PRICE} if setup.prices else {}
+    features |= {UNITS: UNIT_COUNT} if setup.prices else {}
     with run_licraft_pool(servers, features, environ, core=0, setup=setup) as pool:
         yield find_leader_endpoint(pool)
 

@@ -180,7 +180,7 @@ class AdmissionController:
         if not isinstance(request, PaidRequest):
             return False
         product = request.product
-        if product.is_leveled or not request.count or product.feature in seats.capped_products:
+        if product.group or not request.count or product.feature in seats.capped_products:
             return True
         has_policy = bool(self._replicated.state.rights.policy)
         return (

@@ -1,4 +1,4 @@
-"""A shortcut for the limited checkouts of a busy server that find no idle share.
+"""A shortcut for the limited or leveled checkouts of a busy server that find no share.
 
 Most of them need nothing but a commit. Their claim is proposed at once, without the bookkeeping of
 the wait queue, which would cost as much as everything else. A request for which this fails
@@ -54,11 +54,16 @@ class DirectClaims:
         if (
             demand is None
             or id in self._running
-            or queue.ready
+            or (queue.ready and request.count)
             or request.count > self._grants.grantable_seats(queue)
-            or not self._claimer.shares.has_uncontested_room(request.count, demand)
+            or not (
+                self._claimer.shares.has_uncontested_room(request.count, demand)
+                or _only_joins_group(demand)
+            )
         ):
             return None
+        if demand.product is not None:
+            queue.set_aside += request.count  # `commit_claim` takes these seats over.
         self._running[id] = None
         self._claimer.pin_claims([id])
         try:
@@ -96,10 +101,11 @@ class DirectClaims:
         self, request: CheckoutRequest, client: ClientIdentity
     ) -> AcquiredCheckout | None:
         id = request.id or ""
-        if isinstance(request, PaidRequest) and request != self._admission.update_price(
-            request, client, DEFAULT_OPTIONS
-        ):
-            return None
+        if isinstance(request, PaidRequest):
+            priced = self._admission.update_price(request, client, DEFAULT_OPTIONS)
+            if isinstance(priced, Problem):
+                return None
+            request = priced
         plan = self._admit(request, client, id)
         if plan is None or plan.kind is not GrantKind.TAKE_UNUSED or plan.groups:
             return None
@@ -107,3 +113,15 @@ class DirectClaims:
         queue = self._grants.queue(request.feature)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         return None if granted is None else AcquiredCheckout(request, granted, plan.kind)
+
+
+def _only_joins_group(demand: QuotaDemand) -> bool:
+    """Return whether a request is leveled, and counts toward no quota for which others may wait."""
+    product = demand.product
+    if product is None or demand.keys or demand.terms is not None or demand.proofs is not None:
+        return False
+    return (
+        bool(product.claim.group)
+        and product.cap is None
+        and not (product.claim.keys or product.claim.add_up)
+    )

@@ -168,7 +168,7 @@ class HeartbeatCheckinHandler:
             self._claimer.release_stale_claims(released)
         if elsewhere:
             return self._forward_checkins(elsewhere, released, unknown)
-        if self.state.rights.products and self._claimer.is_releasing_product(released):
+        if self._replicated.state.rights.products and self._claimer.is_releasing_product(released):
             return self._answer_when_released(CheckinAnswer(released, unknown))
         return 200, CheckinAnswer(released, unknown)
 

@@ -35,6 +35,8 @@ from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.seats.reusable_seat_offers import make_group_name
 from licraft.util.user_host_matching import is_same_host, is_same_user, user_host_key
 
+_MAX_CACHE_ENTRIES = 10_000
+
 
 class Pricing:
     """Finds the ways to pay for a request, and what each costs now. It has no side effects."""
@@ -50,6 +52,9 @@ class Pricing:
         self._licenses = licenses
         self._signer = signer
         self._codes = codes
+        self._terms = licenses.terms
+        self._fixed: dict[tuple[str, int], PaidRequest] = {}
+        """Requests whose only alternative is a price without leveling, by feature and count."""
 
     @property
     def _state(self) -> PoolState:
@@ -71,7 +76,9 @@ class Pricing:
         `wanted` is what it requires of a license code, if that is more than its body says.
         """
         if request.alternatives is UNSET:
-            return self._list_payments(request, may_level, wanted)
+            if wanted or request.nonce or request.version or request.options or request.booking:
+                return self._list_payments(request, may_level, wanted)
+            return self._list_with_cache(request, may_level)
         return [
             each
             for feature in dict.fromkeys((request.feature, *request.alternatives))
@@ -79,6 +86,19 @@ class Pricing:
                 structs.replace(request, feature=feature, alternatives=UNSET), may_level, wanted
             )
         ]
+
+    def _list_with_cache(self, asked: CheckoutRequest, may_level: bool) -> list[CheckoutRequest]:
+        """Do the same as `_list_payments` for the most frequent kind of request, but faster."""
+        if self._terms is not self._licenses.terms or len(self._fixed) > _MAX_CACHE_ENTRIES:
+            self._terms, self._fixed = self._licenses.terms, {}
+        key = asked.feature, asked.count
+        if (known := self._fixed.get(key)) is not None:
+            return [_make_request(asked, known.count, known.price, known.product)]
+        found = self._list_payments(asked, may_level, None)
+        only = found[0]
+        if len(found) == 1 and isinstance(only, PaidRequest) and not only.price.price.level:
+            self._fixed[key] = _make_request(asked, only.count, only.price, only.product)
+        return found
 
     def _list_payments(
         self, asked: CheckoutRequest, may_level: bool, wanted: CodeFilter | None
@@ -130,22 +150,10 @@ class Pricing:
         if group:
             member = make_member(asked.feature, asked.count, price, group, licensed.key)
             units = self._state.rights.cost_of_joining(member)
-        return PaidRequest(
-            price.paid_with,
-            units,
-            asked.wait,
-            None,
-            asked.nonce,
-            asked.id,
-            asked.client,
-            asked.waited,
-            booking=asked.booking,
-            asked=asked,
-            price=licensed,
-            product=Product(asked.feature, asked.count, group, licensed.key, asked.version or None),
-            member=member,
-            owner=owner,
-        )
+        product = Product(asked.feature, asked.count, group, licensed.key, asked.version or None)
+        request = _make_request(asked, units, licensed, product)
+        request.member, request.owner = member, owner
+        return request
 
     def _find_group(self, asked: CheckoutRequest, price: Price) -> tuple[str, tuple[str, ...]]:
         """Return the name and the owner of a client's group, or "" if it lacks an attribute."""
@@ -277,6 +285,26 @@ class Pricing:
         else:
             summary = "no price code covers the seats that were booked"
         return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
+
+
+def _make_request(
+    asked: CheckoutRequest, units: int, price: LicensedPrice, product: Product
+) -> PaidRequest:
+    # The version and the options are required of the price code, not of the units.
+    return PaidRequest(
+        price.price.paid_with,
+        units,
+        asked.wait,
+        None,
+        asked.nonce,
+        asked.id,
+        asked.client,
+        asked.waited,
+        booking=asked.booking,
+        asked=asked,
+        price=price,
+        product=product,
+    )
 
 
 def _keep_fitting(

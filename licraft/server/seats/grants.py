@@ -208,7 +208,8 @@ class GrantManager:
         details: TokenDetails = (),
     ) -> LedgerCheckout | None:
         """Grant a request now, or return None if others are waiting or too few seats are unused."""
-        if queue.ready or count > self.grantable_seats(queue) or len(self.ledger) >= MAX_CHECKOUTS:
+        is_short = count and (queue.ready or count > self.grantable_seats(queue))
+        if is_short or len(self.ledger) >= MAX_CHECKOUTS:
             return None
         granted = self.grant(queue.feature, id, count, client, details)
         self._unemitted_grants[id] = granted
@@ -308,7 +309,7 @@ class GrantManager:
         checkout = StoredCheckout(id, feature, count, token, since_s or self._clock.wall())
         if product is not None:
             checkout.product = product
-            if product.is_leveled and (claim := self.state.rights.held.get(id)) is not None:
+            if product.group and (claim := self.state.rights.held.get(id)) is not None:
                 checkout.leveled_units = claim.count
         self._ledger_file.append_grant(checkout)
         self.ledger.grant(checkout, self._clock.now())
