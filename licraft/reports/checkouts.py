@@ -514,7 +514,7 @@ class CheckoutHistory:
         held = [(step.units, *span) for step, span in zip(steps, spans, strict=True)]
         row.seats = max(
             (units for units, since, until in held if since < end_ms and until > begin_ms),
-            default=row.seats,
+            default=steps[-1].units,
         )
         if row.seconds is not None:
             unit_ms = sum(units * (until - since) for units, since, until in held)

@@ -33,6 +33,7 @@ from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.paid_request import (
     PaidRequest,
     original_request,
+    product_name,
     product_of,
 )
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -599,8 +600,10 @@ class SeatAcquirer:
             self._modes.sharing,
         )
         if checkout is None or plan.needs_seats:
-            waited_s = self._context.now() - attempt.waiter.began_s if attempt.has_waited else 0.0
-            checkout = attempt.grant(request, details, waited_s)
+            now = self._context.now()
+            waited_s = now - attempt.waiter.began_s if attempt.has_waited else 0.0
+            at_cap = attempt.has_just_waited_at_cap(product_name(request), now)
+            checkout = attempt.grant(request, details, waited_s, at_cap)
         elif kind is GrantKind.REPLACE:
             checkout = self._grants.replace_checkout(
                 checkout, id, request.count, acquire_request.client, details

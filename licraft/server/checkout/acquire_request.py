@@ -19,6 +19,8 @@ from licraft.server.seats.reusable_seat_offers import SeatOffer
 from licraft.server.seats.token_fields import CheckoutTerm, TokenDetails
 from licraft.server.seats.waiters import WaitDeadlines, Waiter
 
+_AFTER_CAP_S = 1.0
+"""A request that takes longer to get its units once its cap has room has waited for the units."""
 _GRACE_S = 0.5
 """How long a request with no `wait` may stay queued behind an operation that is in flight.
 
@@ -98,6 +100,9 @@ class AcquireAttempt:
             resumes=acquire_request.wait_s >= SLICE_S,
         )
         self.has_waited = False
+        self._capped_product = ""
+        """The product whose cap has most recently blocked the request."""
+        self._capped_until_s = 0.0
         self.withdrawal: asyncio.Event | None = None
         """Created when a retry withdraws this attempt, and set when the attempt has ended."""
         self.was_rejected = False
@@ -160,8 +165,23 @@ class AcquireAttempt:
         if request.count:
             self._seats_set_aside[request.feature] -= request.count
 
+    def track_cap(self, product: str, is_at_cap: bool, now: float) -> None:
+        """Record whether a product's cap is blocking the request."""
+        if is_at_cap:
+            self._capped_product, self._capped_until_s = product, float("inf")
+        elif product == self._capped_product:
+            self._capped_until_s = min(self._capped_until_s, now)
+
+    def has_just_waited_at_cap(self, product: str, now: float) -> bool:
+        """Return whether a product's cap was the last thing that the request had to wait for."""
+        return (
+            bool(product)
+            and product == self._capped_product
+            and (now < self._capped_until_s + _AFTER_CAP_S)
+        )
+
     def grant(
-        self, request: CheckoutRequest, details: TokenDetails, waited_s: float
+        self, request: CheckoutRequest, details: TokenDetails, waited_s: float, at_cap: bool
     ) -> LedgerCheckout:
         """Grant `request` the seats that `set_aside` has held for it."""
         self.hand_over_seats(request)
@@ -171,7 +191,7 @@ class AcquireAttempt:
             self.acquire_request.client,
         )
         return self._grants.grant_set_aside_seats(
-            queue, id, request.count, client, details, waited_s
+            queue, id, request.count, client, details, waited_s, at_cap
         )
 
     def release_set_aside_seats(self) -> None:

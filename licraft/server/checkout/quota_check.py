@@ -45,6 +45,8 @@ class QuotaCheckResult:
     quotas: tuple[str, ...] = ()
     blocker: Hashable | None = None
     reason: WaitReason = WaitReason.SEATS
+    is_at_cap: bool = False
+    """Whether the blocker is a product's cap or price table, which usage reports need to know."""
 
 
 _UNLIMITED = QuotaCheckResult()
@@ -84,18 +86,23 @@ class QuotaChecker:
             return _UNLIMITED
         count = max(0, request.count - plan.freed)
         limits = [(*quota, count) for quota in self._iter_quotas(request, plan)]
-        limits += self._iter_product_quotas(request, plan)
+        caps: set[str] = set()
+        for kind, name, fits, seats in self._iter_product_quotas(request, plan):
+            limits.append((name, WaitReason.LIMIT, fits, seats))
+            if kind not in (ProductQuotaKind.LIMIT, ProductQuotaKind.RESERVED):
+                caps.add(name)
         names = tuple(name for name, _, _, _ in limits)
         for name, reason, fits, seats in limits:
             if not fits(seats):
                 # A request that has lost its groups must notice when the excess is gone.
-                return QuotaCheckResult((name,), (name, seats, plan.is_over_quota), reason)
+                blocker = name, seats, plan.is_over_quota
+                return QuotaCheckResult((name,), blocker, reason, name in caps)
         for name, _, fits, seats in limits:
             if seats and not fits(seats + self._quota_waiters.seats_ahead(name, order, fits)):
                 # The earlier request may turn out to be blocked, so keep this request's position on
                 # its other quotas.
                 kept = [each for each in names if each != name and each in awaited]
-                return QuotaCheckResult((name, *kept), (name, seats, *kept))
+                return QuotaCheckResult((name, *kept), (name, seats, *kept), is_at_cap=name in caps)
         if plan.demand is None or not plan.demand.reserved or not count:
             return QuotaCheckResult(names)
         quota_check = self._check_reservations(
@@ -163,8 +170,8 @@ class QuotaChecker:
 
     def _iter_product_quotas(
         self, request: CheckoutRequest, plan: GrantPlan
-    ) -> Iterator[tuple[str, WaitReason, _Fits, int]]:
-        """Yield the same for the quotas of a request's product, and the seats that it needs."""
+    ) -> Iterator[tuple[ProductQuotaKind, str, _Fits, int]]:
+        """Yield each product quota's kind, name and capacity test, and the seats to fit."""
         demand, old_id = (
             plan.demand.product if plan.demand else None,
             plan.checkout.id if plan.checkout else "",
@@ -179,7 +186,7 @@ class QuotaChecker:
             seats = demand.claim.seats
             fits = _make_capacity_test(quota.room)
             # A request that takes the place of another checkout does not queue behind others.
-            yield name, WaitReason.LIMIT, fits, 0 if old_id and fits(seats) else seats
+            yield quota.kind, name, fits, 0 if old_id and fits(seats) else seats
 
     def _check_reservations(
         self, feature: str, count: int, demand: QuotaDemand, order: QueueOrder, *, overtakes: bool

@@ -182,6 +182,8 @@ class WaitEvaluator:
             quota_check = checks[request.feature] = (
                 QuotaCheckResult() if is_counted else self.check_quotas(waiter, request, plan)
             )
+            if isinstance(request, PaidRequest):
+                attempt.track_cap(request.asked.feature, quota_check.is_at_cap, self._context.now())
             if quota_check.blocker is not None:
                 return self._build_wait_condition(attempt, plans, request, quota_check)
         needed = list_needed_seats(plans)

@@ -22,7 +22,7 @@ from msgspec import structs
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, EventList, PoolEvent
-from licraft.schema.problems import Problem
+from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.schema.public_client_ids import with_public_id
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.events.stream import EventStream, StoredEvent
@@ -95,8 +95,8 @@ class DenialTracker:
         """How many denials got their own event in this window, keyed by whether the cause was a
         shortage.
         """
-        self._aggregated: dict[tuple[str, str], _PendingRefusal] = {}
-        """The latest of the aggregated denials in this window, by feature and reason."""
+        self._aggregated: dict[tuple[str, str, str], _PendingRefusal] = {}
+        """The latest of the aggregated denials in this window, by feature, reason and cause."""
         self.recent: deque[PoolEvent] = deque(maxlen=MAX_RECENT)
         """The pool's recent denials, oldest first."""
         self.counts: Counter[tuple[str, str]] = Counter()
@@ -195,7 +195,8 @@ class DenialTracker:
             self._individual_counts[for_seats] += 1
             self._emit_denial(refusal)
             return
-        kind = named if len(self._aggregated) < _MAX_AGGREGATES else "", problem.code
+        cause = PRODUCT_CAP if problem.cause == PRODUCT_CAP else ""  # More units would not help.
+        kind = named if len(self._aggregated) < _MAX_AGGREGATES else "", problem.code, cause
         if (before := self._aggregated.get(kind)) is not None:
             refusal.times += before.times
         self._aggregated[kind] = refusal
@@ -210,6 +211,7 @@ class DenialTracker:
             help=self._help(_as_units(request, refusal.paid), problem),
             seconds=refusal.waited_s + refusal.last_s - refusal.first_s,
             times=times,
+            at_cap=problem.cause == PRODUCT_CAP,
             summary=(problem.summary or "") if times == 1 else "",
             **_describe_seats(request, refusal.paid),
         )

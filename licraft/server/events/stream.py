@@ -63,6 +63,7 @@ class _BacklogEntry(msgspec.Struct, gc=False):
     seconds: float
     reason: str = ""
     previous: int = 0
+    at_cap: bool = False
 
 
 class EventStream:
@@ -101,10 +102,12 @@ class EventStream:
 
     # -- this server's events ---------------------------------------------------------------
 
-    def record_grant_after_wait(self, checkout: LedgerCheckout, waited_s: float) -> None:
+    def record_grant_after_wait(
+        self, checkout: LedgerCheckout, waited_s: float, at_cap: bool = False
+    ) -> None:
         """Queue the event for a checkout that was granted after waiting `waited_s` seconds."""
         self.backlog["+" + checkout.id] = _BacklogEntry(
-            EventKind.GRANTED, checkout.granted_at_s, checkout, waited_s
+            EventKind.GRANTED, checkout.granted_at_s, checkout, waited_s, at_cap=at_cap
         )
 
     def record_checkout_end(self, checkout: LedgerCheckout, kind: EventKind) -> None:
@@ -156,12 +159,15 @@ class EventStream:
         summary: str = "",
         change: AuditChange | None = None,
         product: FeatureCount | None = None,
+        at_cap: bool = False,
     ) -> PoolEvent:
         """Create an event that originates on this server, and add it to the stream immediately."""
         now = self._clock.wall()
         about = feature, count, checkout, client, reason, help, other
         more = place, times, licensed, asker, summary, change, product
-        return self._create_event(kind, now, text, *about, _round_duration(seconds), *more)
+        return self._create_event(
+            kind, now, text, *about, _round_duration(seconds), *more, at_cap=at_cap
+        )
 
     def tick(self) -> None:
         """Emit events for a batch of the queued checkout starts and ends."""
@@ -202,6 +208,7 @@ class EventStream:
                 *more,
                 product=product_view(checkout.product),
                 previous=noted.previous,
+                at_cap=noted.at_cap,
             )
         if not oldest:
             oldest.clear()  # Shrink the table, or Python would keep scanning its deleted slots.

@@ -223,12 +223,13 @@ class GrantManager:
         client: ClientIdentity,
         details: TokenDetails,
         waited_s: float,
+        at_cap: bool = False,
     ) -> LedgerCheckout:
         """Grant the seats that were held for a request, after a wait of `waited_s` seconds."""
         queue.set_aside -= count
         granted = self.grant(queue.feature, id, count, client, details)
         if waited_s:
-            self._events.record_grant_after_wait(granted, waited_s)
+            self._events.record_grant_after_wait(granted, waited_s, at_cap)
         else:
             self._unemitted_grants[id] = granted
         return granted
