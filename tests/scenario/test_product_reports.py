@@ -12,7 +12,9 @@ from licraft.reports.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import Authorization, AuthorizationList, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
+from licraft.server.admin import usage_history
 from licraft.server.events import denials
+from licraft.server.health import advice
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.testing import InProcessPool, PriceCode
 from licraft.util.clock import format_timestamp
@@ -176,3 +178,16 @@ async def test_a_flood_of_denials_keeps_products_and_causes_apart():
             "sim": (2, 0),
             "mesh": (denials.FOR_SEATS + 4, 2),
         }
+
+
+async def test_the_server_advises_buying_units_when_a_product_is_denied_for_hours(monkeypatch):
+    monkeypatch.setattr(usage_history, "STEP_S", 1)
+    monkeypatch.setattr(advice, "_FULL_S", 20)
+    async with InProcessPool(ttl_s=600.0) as pool:
+        await pool.install({"units": 40}, prices=CAPPED)
+        await take(pool, "alpha", "ann", "mesh")
+        for product, expected in (("mesh", []), ("sim", ["often_full"])):
+            for _ in range(4):
+                assert (await ask(pool, "alpha", "bob", product)).code == "no_seats"
+                await pool.advance(10.0)
+            assert [each.code for each in pool.server("gamma").admin.history.advice] == expected

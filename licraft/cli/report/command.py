@@ -294,8 +294,12 @@ def _build_usage_report(
     if begun >= end:
         raise CommandError(f"the usage log begins on {begun:%Y-%m-%d}: give a later day with --to")
     period = ReportPeriod(max(begin, begun), end)
+    if feature in logs.paid_with:
+        feature, product = "", feature
     unify_names = _NAME_NORMALIZERS.get(by)
     usage = UsageReportBuilder(period, feature, name_of, logs.held, unify_names, product)
+    for counted in logs.paid_with.get(product, ()):  # Nobody may have used the product yet.
+        usage.tables.products[counted].add(product)
     lines = UsageLogReader()
     run_with_progress(
         takewhile(lambda _: not usage.is_feature_a_product, replay_logs(logs, usage, lines)), period

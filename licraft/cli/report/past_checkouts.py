@@ -139,7 +139,11 @@ def _build_checkout_report(
     run_with_progress(steps, ReportPeriod(logs.begin, logs.end))
     found = history.build_report(logs.end, lines.damaged)
     feature = selection.feature
-    is_unknown = feature and not history.has_checkouts and feature not in (logs.seats or {})
+    is_unknown = (
+        feature
+        and not history.has_checkouts
+        and feature not in (*(logs.seats or ()), *logs.paid_with)
+    )
     if not is_enough() or (is_unknown and not is_whole):
         return None
     if is_unknown:

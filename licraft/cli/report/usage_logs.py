@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -47,7 +47,8 @@ class UsageLogs:
 
     `begin` and `end` delimit the time that the logs cover. `held` contains the pool's open
     checkouts. `seats` has the seats in service and `licensed` the licensed seats, both by feature.
-    If there is only one log, `parts` may hold the same lines as `logs`, with summaries.
+    If there is only one log, `parts` may hold the same lines as `logs`, with summaries. `paid_with`
+    has the counted features of each product in the license.
     """
 
     begin: datetime
@@ -57,6 +58,7 @@ class UsageLogs:
     seats: Mapping[str, int] | None = None
     licensed: Mapping[str, int] | None = None
     parts: Iterable[LogPart] | None = None
+    paid_with: Mapping[str, list[str]] = field(default_factory=dict)
 
 
 def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
@@ -97,8 +99,12 @@ def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     seats = {feature.feature: feature.deployed for feature in features}
     licensed = {feature.feature: feature.entitled for feature in features}
     held = collect_held_checkouts(listed, offline)
+    paid_with: dict[str, list[str]] = {}
+    for feature in features:
+        for product in feature.products or ():
+            paid_with.setdefault(product.name, []).append(feature.feature)
     logs = fetch_longest_log(pool.with_one_url_per_server(view), begin)
-    return replace(logs, held=held, seats=seats, licensed=licensed)
+    return replace(logs, held=held, seats=seats, licensed=licensed, paid_with=paid_with)
 
 
 def fetch_longest_log(pool: PoolOptions, begin: datetime) -> UsageLogs:

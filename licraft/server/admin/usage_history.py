@@ -8,10 +8,11 @@ takes 19 MB for 4,000 features.
 from __future__ import annotations
 
 from array import array
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Iterator
 
 from licraft.core.allocation_table import FeatureSeats
+from licraft.core.command_outcomes import DenialCode
 from licraft.schema.events import PoolEvent
 from licraft.schema.history import FeatureHistory, History
 from licraft.schema.pool import Concern
@@ -64,6 +65,8 @@ class UsageHistory:
         # Any existing denials were loaded from the usage log and predate this process.
         self._last_denial: PoolEvent | None = denials.recent[-1] if denials.recent else None
         self._denied: Counter[str] = Counter()
+        self._shortages = deque([set[str]()], maxlen=LONG_STEPS)
+        """For each ten-minute sample, the features that denied a request for lack of seats."""
         self._adding: Iterator[None] = iter(())
         self.advice: list[Concern] = []
         """Advice based on the last day, updated with each ten-minute sample."""
@@ -103,6 +106,8 @@ class UsageHistory:
                 if event is self._last_denial:
                     break
                 self._denied[event.feature] += event.times
+                if event.reason == DenialCode.NO_SEATS and not event.at_cap:
+                    self._shortages[-1].add(event.feature)
             self._last_denial = recent[-1]
 
     def _record_sample(self) -> Iterator[None]:
@@ -121,6 +126,10 @@ class UsageHistory:
         short: _SamplesByFeature = {}
         long: _SamplesByFeature = {}
         advice = AdviceCollector(STEP_S * STEPS_PER_LONG_STEP)
+        shortages, counted = list(self._shortages), set[str]()
+        if is_long:
+            self._shortages.append(set())
+            counted = {code.price.paid_with for code in state.license.codes if code.price}
         for number, seats in enumerate(features, 1):
             name = seats.feature
             offline = seats.commuters - self._kept.idle_booked_seats(name)
@@ -141,6 +150,9 @@ class UsageHistory:
                         day,
                         seats.entitled if seats.overdraft else None,
                         offline - seats.leveled,
+                        [name in some for some in shortages[-len(day.denied) :]]
+                        if name in counted
+                        else None,
                     )
             if number % _BATCH_SIZE == 0:
                 yield

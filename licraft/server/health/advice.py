@@ -6,6 +6,7 @@ affected features, so the number of messages stays small however many features t
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from licraft.alerts.alerts import Value, make_alert, multi_feature_alert_params
@@ -70,15 +71,29 @@ class AdviceCollector:
         self._found: dict[_AdviceTopic, dict[str, Value]] = {topic: {} for topic in _TOPICS}
 
     def analyze_feature(
-        self, feature: str, day: FeatureHistory, licensed: int | None, offline: int
+        self,
+        feature: str,
+        day: FeatureHistory,
+        licensed: int | None,
+        offline: int,
+        unit_shortages: Sequence[bool] | None = None,
     ) -> None:
         """Scan a feature's last day for shortages, rising denials and overdraft use.
 
         If `licensed` is given, usage above that number of seats counts as overdraft (extra seats
         that are allowed beyond the license).
+
+        For a counted feature, `unit_shortages` says in which steps a request was denied for lack of
+        units. Units run short while some are still free, because a product needs many at once.
         """
         steps = zip(day.in_use, day.in_service, day.waiting, day.denied, strict=True)
-        short = sum(0 < there <= used and waited + no > 0 for used, there, waited, no in steps)
+        if unit_shortages is None:
+            short = sum(0 < there <= used and waited + no > 0 for used, there, waited, no in steps)
+        else:
+            short = sum(
+                used > 0 and (was_denied or waited > max(0, there - used))
+                for (used, there, waited, _), was_denied in zip(steps, unit_shortages, strict=True)
+            )
         if (short_s := short * self._step_s) >= _FULL_S:
             self._found[_FULL][feature] = format_duration(short_s)
         hour = 3600 // self._step_s

@@ -19,6 +19,8 @@ from licraft.server.usage.log_files import UsageFiles
 
 OCTOBER = ("--from", "2026-10-01", "--to", "2026-10-31")
 LICENSE = {"units": 100}
+UNUSED = {"paint": ["units"]}
+"""The only product that is still in the license. Nobody has used it."""
 
 
 @pytest.fixture
@@ -31,7 +33,7 @@ def report(tmp_path, monkeypatch):
     monkeypatch.setattr(
         usage_logs,
         "load_logs_from_directories",
-        lambda folders: replace(load(folders), seats=LICENSE, licensed=LICENSE),
+        lambda folders: replace(load(folders), seats=LICENSE, licensed=LICENSE, paid_with=UNUSED),
     )
 
     def run(command, *options):
@@ -90,6 +92,13 @@ def test_a_report_on_a_product_has_its_feature_and_only_its_own_rows(report, by)
     assert sum(share["denied"] for share in found["shares"]) == 31
     shown = cells(report("usage", *OCTOBER, "--feature", "mesh", "--by", by))
     assert ["FEATURE", by.upper(), "PRODUCT"] in [line[:3] for line in shown]
+
+
+def test_a_licensed_product_that_nobody_has_used_is_not_unknown(report):
+    found = json.loads(report("usage", "--feature", "paint", "--by", "month", "--json"))
+    assert [use["feature"] for use in found["features"]] == ["units"]
+    assert {(share["product"], share["requests"]) for share in found["shares"]} == {("paint", 0)}
+    assert report("checkouts", "--feature", "paint").startswith("No checkouts")
 
 
 def test_checkouts_show_user_product_and_units_and_are_selected_by_either_name(report):

@@ -9,11 +9,15 @@ from licraft.server.health.advice import AdviceCollector
 QUIET = (3, 10, 0, 0)
 
 
-def topics(steps, licensed=None, offline=0):
+def topics(steps, licensed=None, offline=0, unit_shortages=None):
     """Each step of ten minutes has the seats in use, in service, waited for, and the denials."""
     advice = AdviceCollector(600)
     advice.analyze_feature(
-        "cad", FeatureHistory(*map(list, zip(*steps, strict=True))), licensed, offline
+        "cad",
+        FeatureHistory(*map(list, zip(*steps, strict=True))),
+        licensed,
+        offline,
+        unit_shortages,
     )
     for found in advice.build_advice():
         assert parse_legacy_alert(legacy_text(found)).params == found.params
@@ -36,6 +40,19 @@ def topics(steps, licensed=None, offline=0):
 )
 def test_only_a_lasting_shortage_or_a_sharp_rise_is_reported(steps, expected):
     assert topics(steps) == expected
+
+
+@pytest.mark.parametrize(
+    ("step", "was_denied", "expected"),
+    [
+        ((98, 100, 0, 1), True, ["often_full"]),
+        ((98, 100, 25, 0), False, ["often_full"]),
+        ((100, 100, 0, 1), False, []),  # It was denied at a cap.
+        ((50, 100, 25, 0), False, []),  # A server was borrowing units.
+    ],
+)
+def test_units_run_short_before_all_are_in_use(step, was_denied, expected):
+    assert topics([step] * 12, unit_shortages=[was_denied] * 12) == expected
 
 
 def test_overdraft_is_reported_when_it_is_used():
