@@ -154,7 +154,7 @@ async def test_dry_run_and_rule_listing_do_not_count_idle_shares(pool):
         await cycle(pool, first)
         server = pool.server(second)
         await pool.until(lambda: bool(server.state.rights.counts), "the share is known")
-        rules = server.admin.pool_held.list_rules(server.state.table.features["cad"], 0)
+        rules = server.admin.views.list_rules("cad")
         assert rules.rules[0].held == 0
         assert not (await server.check("cad", 2, "", "ann", "ws12")).reason
 

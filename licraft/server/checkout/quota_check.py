@@ -95,7 +95,7 @@ class QuotaChecker:
         for name, reason, fits, seats in limits:
             if not fits(seats):
                 # A request that has lost its groups must notice when the excess is gone.
-                blocker = name, seats, plan.is_over_quota
+                blocker = (name, seats, "excess") if plan.is_over_quota else (name, seats)
                 return QuotaCheckResult((name,), blocker, reason, name in caps)
         for name, _, fits, seats in limits:
             if seats and not fits(seats + self._quota_waiters.seats_ahead(name, order, fits)):

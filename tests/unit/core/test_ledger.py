@@ -25,6 +25,7 @@ class Seat:
     granted_at_s: float = 0.0
     heard_s: float = 0.0
     client: ClientIdentity = ANN
+    product: None = None
 
     def __post_init__(self):
         self.token = f"{self.id}-token"
