@@ -183,7 +183,7 @@ class _PendingCheckout(Struct):
         self.asked[url] = replace(self.request, id=id, nonce=nonce)
 
     def skip_feature(self, url: str, denial: NotLicensed) -> None:
-        """Go on to the next alternative, after `url` granted seats without the required options.
+        """Try the next alternative, after `url` granted seats without the required options.
 
         Raise `denial` if there is no alternative.
         """
