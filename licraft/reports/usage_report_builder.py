@@ -15,8 +15,6 @@ from datetime import datetime, timedelta
 from itertools import chain, islice, pairwise
 from operator import itemgetter
 
-from msgspec import UNSET
-
 from licraft.reports.aggregation import CalendarAggregator
 from licraft.reports.denied_demand import DeniedDemandEstimator
 from licraft.reports.feature_timeline import FeatureTimeline, median_duration_ms
@@ -36,6 +34,7 @@ from licraft.reports.repricing import RepricingLog
 from licraft.reports.summarizer import summarize_events, wait_ms
 from licraft.reports.usage_model import UsageReport, UsageRow
 from licraft.reports.usage_tables import Checkouts, UsageTables
+from licraft.schema.usage_report import ProductUsage
 
 _MAX_FEATURES_IN_NOTE = 5
 _LISTING_LAG = timedelta(seconds=5)
@@ -199,7 +198,8 @@ class UsageReportBuilder:
                 )
             )
             if only:
-                features[-1].products = [row for row in products if row.product == only] or UNSET
+                own = [row for row in products if row.product == only]
+                features[-1].products = own or [ProductUsage(only, 0, 0, 0.0, 0, 0, 0, 0, 0, "")]
                 notes.append(f"{only} is paid with {name}, whose totals include all its products")
             if only and by in ("hour", "month"):
                 shares += self._summarize_product_by_time(name, by, calendar, estimator, history)

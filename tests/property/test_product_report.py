@@ -153,8 +153,10 @@ def test_products_add_up_to_their_feature_and_match_a_simple_model(seed):
     denied = [one for one in denials if 0 <= one.at < MINUTES]
     denied_demand = estimate_denied_demand(everything, denials)
 
+    by_minute = {c.start: list(map(c.units_at, range(MINUTES))) for c in checkouts}
+
     def levels(some):
-        return [sum(c.units_at(minute) for c in some) for minute in range(MINUTES)]
+        return list(map(sum, zip([0] * MINUTES, *(by_minute[c.start] for c in some), strict=True)))
 
     def hours(some):
         return round(sum(levels(some)) / 60, 2)

@@ -11,6 +11,7 @@ from licraft.reports.log_events import UsageLogReader
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.schema.checkouts import Authorization, AuthorizationList, CheckoutRequest, ClientInfo
+from licraft.schema.offline import OfflineRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.server.admin import usage_history
 from licraft.server.events import denials
@@ -191,3 +192,15 @@ async def test_the_server_advises_buying_units_when_a_product_is_denied_for_hour
                 assert (await ask(pool, "alpha", "bob", product)).code == "no_seats"
                 await pool.advance(10.0)
             assert [each.code for each in pool.server("gamma").admin.history.advice] == expected
+
+
+async def test_offline_use_counts_at_its_full_price_beside_its_group():
+    async with InProcessPool(ttl_s=600.0) as pool:
+        await pool.install({"units": 90}, prices=LEVELED)
+        begin, ann = now(pool), ClientInfo(user="ann", host="ws1")
+        await take(pool, "alpha", "ann", "mesh")
+        request = OfflineRequest("view", "lap7", ["id.1234", "board.5678"], 1, 3600.0, client=ann)
+        await pool.server("beta").take_offline(request)
+        await pool.advance(55.0)
+        use, products = await report_usage(pool, begin)
+        assert (use.peak, use.offline_hours, products["view"].at_peak) == (27, 0.1, 6)

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from support.synthetic_usage import FORMULA, product_days
 
 from licraft.cli.main import cli
-from licraft.cli.report import usage_logs
+from licraft.cli.report import past_checkouts, usage_logs
 from licraft.reports.recommendations import PeriodDemand, recommend_purchase
 from licraft.schema.usage_report import ProductUsage
 from licraft.server.usage.log_files import UsageFiles
@@ -30,11 +30,12 @@ def report(tmp_path, monkeypatch):
     time.tzset()
     UsageFiles(tmp_path / "usage").append(list(product_days(date(2026, 10, 1), 32)))
     load = usage_logs.load_logs_from_directories
-    monkeypatch.setattr(
-        usage_logs,
-        "load_logs_from_directories",
-        lambda folders: replace(load(folders), seats=LICENSE, licensed=LICENSE, paid_with=UNUSED),
-    )
+
+    def load_with_license(folders):
+        return replace(load(folders), seats=LICENSE, licensed=LICENSE, paid_with=UNUSED)
+
+    for module in (usage_logs, past_checkouts):
+        monkeypatch.setattr(module, "load_logs_from_directories", load_with_license)
 
     def run(command, *options):
         result = CliRunner().invoke(cli, ["report", command, "--dir", str(tmp_path), *options])
@@ -96,7 +97,8 @@ def test_a_report_on_a_product_has_its_feature_and_only_its_own_rows(report, by)
 
 def test_a_licensed_product_that_nobody_has_used_is_not_unknown(report):
     found = json.loads(report("usage", "--feature", "paint", "--by", "month", "--json"))
-    assert [use["feature"] for use in found["features"]] == ["units"]
+    (use,) = found["features"]
+    assert [(row["product"], row["requests"]) for row in use["products"]] == [("paint", 0)]
     assert {(share["product"], share["requests"]) for share in found["shares"]} == {("paint", 0)}
     assert report("checkouts", "--feature", "paint").startswith("No checkouts")
 
