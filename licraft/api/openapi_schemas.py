@@ -89,6 +89,7 @@ FIELD_DESCRIPTIONS = {
     "bookings": "The bookings of all jobs",
     "booked": "Seats that jobs have booked but are not using",
     "used": "The seats of a booking that its job's steps are using now",
+    "units_used": "The units of a booked product that its job's steps are using now",
     "from": "When the booking starts, as 2026-12-24T09:00:00Z; null for immediately",
     "token": "The secret that proves ownership of the checkout; always keep the newest one",
     "tokens": "The tokens of the checkouts to renew or check in",

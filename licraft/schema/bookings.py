@@ -64,6 +64,7 @@ class BookedFeature(Struct):
     count: int
     used: int
     paid: FeatureCount | UnsetType = UNSET  # the units that are held for a product
+    units_used: int | UnsetType = UNSET  # the part of those units that job steps have checked out
 
 
 class BookingView(Struct):

@@ -438,6 +438,7 @@ class BookingManager:
         kept = self._state.kept.get(booked_seats_id(job, name))
         if kept is not None and kept.product is not None:
             view.paid = FeatureCount(kept.feature, kept.count)
+            view.units_used = kept.count - kept.idle_count
         return view
 
     def _seats_in_use(self, job: str, feature: str) -> int:
