@@ -24,6 +24,7 @@ from licraft import __version__
 from licraft.alerts import alerts, legacy_alerts
 from licraft.api.disk_metrics import collect_disk_metrics
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.license import CodeStatus
 from licraft.server.license_server import LicenseServer
 from licraft.server.seats.queue_statistics import longest_wait_s, visible_waiters
 
@@ -60,6 +61,10 @@ async def render_metrics(server: LicenseServer) -> str:
     for first in range(0, len(features), FEATURES_PER_BATCH):
         await asyncio.sleep(0)
         text.add(feature_metrics.collect_batch(features[first : first + FEATURES_PER_BATCH]))
+    products = sorted(server.admin.views.products.names)
+    for first in range(0, len(products), FEATURES_PER_BATCH):
+        await asyncio.sleep(0)
+        text.add(feature_metrics.collect_products(products[first : first + FEATURES_PER_BATCH]))
     return str(text)
 
 
@@ -208,6 +213,58 @@ class _FeatureMetrics:
         yield from self._collect_local_metrics(features)
         if self._in_use:
             yield from self._collect_pool_metrics(features)
+        yield from self._collect_breakdown(features)
+
+    def collect_products(self, products: Sequence[str]) -> Iterator[Metric]:
+        """Yield the metrics that those products need which have no seats of their own.
+
+        These are the denials that concern no price, such as those of an unlicensed version, and
+        the expiry of the price codes.
+        """
+        server, denials, expiry = self._server, _denials_counter(), _expiry_gauge()
+        expiries, views = server.license_manager.expiry, server.admin.views.products
+        terms = server.license_manager.terms
+        for name in filter(views.is_without_seats, products):
+            for reason in self._reasons:
+                count = server.activity.denials.counts[name, reason]
+                if count or reason == DenialCode.NOT_LICENSED:
+                    denials.add_metric([name, reason], count)
+            code, status = terms.price_statuses[name]
+            if soon := expiries.upcoming_price_expiry(name):
+                expiry.add_metric([name], _end_of_day_s(soon.day))
+            elif code.expires and status is CodeStatus.EXPIRED and name not in terms.prices:
+                expiry.add_metric([name], _end_of_day_s(code.expires))
+        yield denials
+        if self._in_use:
+            yield expiry
+
+    def _collect_breakdown(self, features: Sequence[str]) -> Iterator[Metric]:
+        """Yield the use and the denials of counted features by product, if there are products."""
+        labels = ["feature", "product"]
+        denials = CounterMetricFamily(
+            "licraft_product_denials",
+            "The part of licraft_denials_total that was for a product",
+            labels=labels,
+        )
+        units = GaugeMetricFamily(
+            "licraft_pool_product_units", "Units that a product uses or has booked", labels=labels
+        )
+        seats = GaugeMetricFamily(
+            "licraft_pool_product_seats", "Seats of a product in use or booked", labels=labels
+        )
+        leveled = _feature_gauge("licraft_pool_seats_leveled", "Units in use by leveled products")
+        server = self._server
+        for name in features:
+            products = server.admin.views.products.list_products(name)
+            for product in products:
+                key = name, product.name
+                denials.add_metric(key, server.activity.denials.product_counts[key])
+                units.add_metric(key, product.units)
+                seats.add_metric(key, product.in_use)
+            if products and (counted := server.state.table.features.get(name)):
+                leveled.add_metric([name], counted.leveled)
+        if denials.samples:
+            yield from (denials, units, seats, leveled) if self._in_use else (denials,)
 
     def _collect_local_metrics(self, features: Sequence[str]) -> Iterator[Metric]:
         """Yield this server's own metrics for the features."""
@@ -265,10 +322,7 @@ class _FeatureMetrics:
         unallocated = _feature_gauge(
             "licraft_pool_seats_unallocated", "Seats in the free pool, which any server may borrow"
         )
-        expiry = _feature_gauge(
-            "licraft_pool_expiry_timestamp_seconds",
-            "Unix time at which seats of the feature next expire",
-        )
+        expiry = _expiry_gauge()
         offline = _feature_gauge("licraft_pool_seats_offline", "Seats checked out for offline use")
         booked = _feature_gauge("licraft_pool_seats_booked", "Idle seats that jobs have booked")
         reserved = _feature_gauge(
@@ -286,7 +340,7 @@ class _FeatureMetrics:
             at_servers = sum(used.get(name, 0) for used in self._in_use)
             idle = pool_held.idle_booked_seats(name)
             in_use.add_metric([name], at_servers + seats.commuters - idle)
-            offline.add_metric([name], seats.commuters - idle)
+            offline.add_metric([name], seats.commuters - seats.leveled - idle)
             booked.add_metric([name], idle)
             reserved.add_metric(
                 [name], sum(pool_held.idle_reserved_seats(seats, at_servers).values())
@@ -297,13 +351,24 @@ class _FeatureMetrics:
             unallocated.add_metric([name], seats.free)
             soon = expiries.upcoming_expiry(name)
             if last_day := soon.day if soon else expiries.last_licensed_day(seats):
-                expiry.add_metric([name], (last_day.toordinal() + 1 - _UNIX_EPOCH_DAY) * _DAY_S)
+                expiry.add_metric([name], _end_of_day_s(last_day))
         yield from (in_use, offline, booked, reserved, overdrawn)
         yield from (licensed, in_service, unallocated, expiry)
 
 
 def _feature_gauge(name: str, help: str) -> GaugeMetricFamily:
     return GaugeMetricFamily(name, help, labels=["feature"])
+
+
+def _expiry_gauge() -> GaugeMetricFamily:
+    return _feature_gauge(
+        "licraft_pool_expiry_timestamp_seconds",
+        "Unix time at which seats of the feature next expire",
+    )
+
+
+def _end_of_day_s(day: date) -> int:
+    return (day.toordinal() + 1 - _UNIX_EPOCH_DAY) * _DAY_S
 
 
 def _denials_counter() -> CounterMetricFamily:

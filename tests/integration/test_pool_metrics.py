@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from support.processes import ServerPool, wait_for
+from support.token_pool import run_token_pool
 
 pytest_plugins = ["support.pool_fixtures"]
 CONFIG = Path(__file__).resolve().parents[2] / "config"
@@ -80,21 +81,33 @@ def test_metrics_require_a_token(calm):
     assert calm.ask("alpha", "HEAD", "/metrics", token=calm.client).status == 200
 
 
-def test_rules_and_dashboards_use_only_existing_metrics(calm):
-    told = "".join(scrape(calm, server) for server in calm.names)
+@pytest.fixture(scope="module")
+def all_metrics(tmp_path_factory):
+    """The metrics of a leader whose license has products, which are all that there are."""
+    with run_token_pool(tmp_path_factory.mktemp("tokens") / "pool") as pool:
+        return scrape(pool, "alpha")
+
+
+def test_rules_and_dashboards_use_only_existing_metrics(all_metrics):
     files = [*RULES.glob("*.yml"), *(CONFIG / "grafana").glob("*.json")]
     asked = {name for file in files for name in re.findall(r"licraft_\w+", file.read_text())}
     assert len(asked) > 10
     asked = {re.sub("_seconds_(sum|count)$", "_seconds", name) for name in asked}  # Histograms
-    assert {name for name in asked if f"# TYPE {name} " not in told} == set()
+    assert {name for name in asked if f"# TYPE {name} " not in all_metrics} == set()
 
 
-def test_docs_list_every_metric_and_every_alert(calm):
+def test_docs_list_every_metric_and_every_alert(all_metrics):
     page = (CONFIG.parent / "docs" / "metrics.rst").read_text()
-    told = "".join(scrape(calm, server) for server in calm.names)
     alerts = (RULES / "licraft-alerts.yml").read_text()
-    exist = {*re.findall(r"# TYPE (licraft_\w+)", told), *re.findall(r"alert: (\w+)", alerts)}
+    exist = set(re.findall(r"(?:# TYPE (?=licraft_)|alert: )(\w+)", all_metrics + alerts))
     assert set(re.findall(r"(?:licraft_(?!pool_\.)|Licraft)\w+", page)) == exist
+
+
+def list_dashboard_targets() -> list[dict]:
+    """Return the dashboard's queries, including those in collapsed rows."""
+    board = json.loads((CONFIG / "grafana" / "licraft.json").read_text())
+    panels = [each for row in board["panels"] for each in (row, *row.get("panels", ()))]
+    return [target for panel in panels for target in panel.get("targets", ())]
 
 
 def promtool(*arguments: str | Path, text: str | None = None, within: Path = RULES) -> str:
@@ -123,8 +136,7 @@ def test_the_configuration_for_prometheus_is_valid(tmp_path):
 @pytest.mark.gate
 @needs_promtool
 def test_dashboard_queries_are_valid_promql(tmp_path):
-    board = json.loads((CONFIG / "grafana" / "licraft.json").read_text())
-    asked = [target["expr"] for panel in board["panels"] for target in panel.get("targets", ())]
+    asked = [target["expr"] for target in list_dashboard_targets()]
     rules = [
         {"record": f"panel{number}", "expr": re.sub(r"\$__(rate_)?interval", "1m", expression)}
         for number, expression in enumerate(asked)
@@ -135,8 +147,7 @@ def test_dashboard_queries_are_valid_promql(tmp_path):
 
 def test_bars_of_the_dashboard_count_each_event_once():
     """`$__rate_interval` is longer than a step, so its bars overlap."""
-    board = json.loads((CONFIG / "grafana" / "licraft.json").read_text())
-    targets = [target for panel in board["panels"] for target in panel.get("targets", ())]
+    targets = list_dashboard_targets()
     bars = [each for each in targets if "increase(" in each["expr"] and not each.get("instant")]
     assert {("[$__interval]" in each["expr"], each.get("interval")) for each in bars} == {
         (True, "1m")

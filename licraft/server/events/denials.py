@@ -104,6 +104,8 @@ class DenialTracker:
 
         Denials of unlicensed features are counted under an empty feature name.
         """
+        self.product_counts: Counter[tuple[str, str]] = Counter()
+        """The part of `counts` that was for products, by counted feature and product."""
         self._waits = WaitTimeTracker(events, clock)
         events.listeners.append(self._update_denials_from_event)
 
@@ -190,6 +192,8 @@ class DenialTracker:
         # Anyone can request arbitrary feature names, so unknown features share one counter.
         named = "" if problem.code == DenialCode.UNKNOWN_FEATURE else request.feature
         self.counts[refusal.paid.feature if refusal.paid else named, problem.code] += 1
+        if refusal.paid:
+            self.product_counts[refusal.paid.feature, named] += 1
         for_seats = problem.code in _SHORTAGE_CODES
         if self._individual_counts[for_seats] < (FOR_SEATS if for_seats else OTHERS):
             self._individual_counts[for_seats] += 1

@@ -11,11 +11,11 @@ from support.scenario_helpers import expect_denial, must_checkout
 from licraft.api.metrics import FEATURES_PER_BATCH, render_metrics
 from licraft.licensing.codes import make_code
 from licraft.schema.bookings import BookingRequest
-from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.licenses import CodeRequest, Installed
 from licraft.schema.offline import OfflineRequest
 from licraft.schema.policies import PolicyInstalled, PolicyRequest
-from licraft.testing import InProcessPool
+from licraft.testing import InProcessPool, PriceCode
 
 TODAY = date(2026, 11, 21)
 Samples = dict[tuple[str, ...], float]
@@ -189,3 +189,43 @@ async def test_seat_expiry_metrics():
         assert await expires("cad") is None
         # Another code takes over on the next day.
         assert await expires("sim", starts=last + timedelta(days=1)) is None
+
+
+async def test_products_are_a_breakdown_of_the_feature_that_pays():
+    prices = [PriceCode("sim", "units", 25), PriceCode("gui", "units", 21, level="user")]
+    async with InProcessPool(3) as pool:
+        await pool.install({"units": 100}, prices=prices)
+        for server, feature, count, status in [
+            ("beta", "sim", 2, 201),
+            ("beta", "gui", 1, 201),
+            ("gamma", "gui", 1, 201),
+            ("alpha", "units", 9, 201),
+            ("gamma", "sim", 1, 409),
+        ]:
+            request = CheckoutRequest(feature, count, client=ClientInfo(server, "ann"))
+            assert (await pool.checkout(server, request))[0] == status
+        await pool.advance(5)
+        seen = await figures(pool)
+        assert seen["licraft_pool_seats_in_use"] == {("units",): 80}
+        assert seen["licraft_seats_in_use"] == {("units",): 59}
+        assert seen["licraft_pool_seats_leveled"] == {("units",): 21}
+        assert seen["licraft_pool_seats_offline"] == {("units",): 0}
+        assert seen["licraft_pool_product_units"] == {("units", "gui"): 21, ("units", "sim"): 50}
+        assert seen["licraft_pool_product_seats"] == {("units", "gui"): 2, ("units", "sim"): 2}
+        assert seen["licraft_product_denials_total"] == {("units", "gui"): 0, ("units", "sim"): 1}
+        assert sum(seen["licraft_denials_total"].values()) == 1
+
+
+async def test_a_product_reports_its_expiry_and_the_denials_that_follow():
+    last, gone = TODAY + timedelta(days=9), TODAY - timedelta(days=1)
+    prices = [PriceCode("sim", "units", 25, expires=last), PriceCode("gui", "units", 1)]
+    prices.append(PriceCode("old", "units", 1, expires=gone))
+    async with InProcessPool(3) as pool:
+        await pool.install({"units": 100}, prices=prices)
+        assert (await pool.checkout("beta", CheckoutRequest("old")))[0] == 403
+        await pool.advance(5)
+        seen = await figures(pool)
+        today_s = datetime(TODAY.year, TODAY.month, TODAY.day, tzinfo=UTC).timestamp()
+        expiries = {("old",): today_s, ("sim",): today_s + 10 * 86_400}
+        assert seen["licraft_pool_expiry_timestamp_seconds"] == expiries
+        assert seen["licraft_denials_total"]["old", "not_licensed"] == 1
