@@ -33,6 +33,7 @@ from licraft.cli.init import LAST_PORT
 from licraft.client import Client, LicraftError
 from licraft.config.loading import PER_SERVER_VARIABLES, load_settings
 from licraft.config.settings import MAX_SERVERS, Settings
+from licraft.core.prices import Price
 from licraft.daemon.child_processes import (
     ChildServer,
     build_run_command,
@@ -40,9 +41,11 @@ from licraft.daemon.child_processes import (
     start_child_server,
     stop_child_servers,
 )
+from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import PRIVATE_NAME, PUBLIC_NAME, load_private_key, write_keys
 from licraft.licensing.license_file import write_license_file
+from licraft.licensing.prices import build_price
 from licraft.provisioning.pool_files import (
     PlannedPool,
     create_file,
@@ -103,6 +106,16 @@ class _DemoServer:
     help="License this feature instead of the three sample features; may be repeated.",
 )
 @click.option(
+    "--product",
+    "products",
+    multiple=True,
+    metavar="NAME=PRICE",
+    help=(
+        "Sell this product for units of the first feature, at a price per seat such as 25, or in "
+        "steps such as 1:5,4:8; may be repeated."
+    ),
+)
+@click.option(
     "--ttl",
     type=DurationParam(1.0, 86400.0),
     metavar="TIME",
@@ -130,6 +143,7 @@ def demo(
     port: int | None,
     directory: Path | None,
     features: tuple[str, ...],
+    products: tuple[str, ...],
     ttl: float | None,
     as_json: bool,
     simulate: bool,
@@ -142,9 +156,11 @@ def demo(
     licraft demo
     licraft demo --simulate
     licraft demo --dir demo-pool --port 7800
+    licraft demo --feature units=100 --product sim=25 --product solve=1:5,4:8
     licraft demo --servers 1 --port 0 --feature cad=3 --ttl 6s --json
     """
     licensed = _parse_feature_options(features)
+    prices = _parse_product_options(products, next(iter(licensed or SAMPLE_SEATS)))
     if simulate and ttl is None and directory is None:
         ttl = _SIMULATION_TTL_S
     port = (
@@ -160,8 +176,8 @@ def demo(
             for member in members:
                 servers.append(_start_demo_server(pool_dir, member, ttl))
             _wait_until_ready(members, servers, stopped)
-            _install_license(pool_dir, members, licensed)
-            lines = _welcome_lines(pool_dir, members, licensed, kept=directory is not None)
+            _install_license(pool_dir, members, licensed, prices)
+            lines = _welcome_lines(pool_dir, members, licensed, prices, kept=directory is not None)
             welcome = (
                 [_format_json_summary(pool_dir, members, licensed)] if as_json else list(lines)
             )
@@ -236,6 +252,22 @@ def _parse_feature_options(features: Sequence[str]) -> dict[str, int]:
     return collect_name_value_options(seats)
 
 
+def _parse_product_options(products: Sequence[str], paid_with: str) -> dict[str, Price]:
+    """Parse --product values such as `sim=25` into prices by product."""
+    prices = []
+    for text in products:
+        name, _, price = text.partition("=")
+        if not name or not price:
+            raise click.BadParameter(f"{text!r}: expected a name and a price, as in sim=25")
+        if name == paid_with:
+            raise click.BadParameter(f"{text!r}: {name} pays for the products, and cannot be one")
+        try:
+            prices.append((name, build_price(paid_with, price, None, "", False, 1)))
+        except LicenseError as error:
+            raise click.BadParameter(f"{text!r}: {error}") from None
+    return collect_name_value_options(prices)
+
+
 def _load_or_create_pool(directory: Path, count: int | None, port: int | None) -> list[_DemoServer]:
     """Return the servers of the pool in `directory`, creating the pool if needed.
 
@@ -274,8 +306,10 @@ def _load_demo_servers(directory: Path) -> list[_DemoServer]:
     return [found[name] for name in names]
 
 
-def _create_license_file(directory: Path, pool_key: str, licensed: Mapping[str, int]) -> str:
-    """Return a license file for the `licensed` seats, by default the demo's sample seats.
+def _create_license_file(
+    directory: Path, pool_key: str, licensed: Mapping[str, int], prices: Mapping[str, Price]
+) -> str:
+    """Return a license file for `prices` and the `licensed` seats, by default the sample seats.
 
     The license codes are bound to the demo pool's public key, `pool_key`. Applications that have
     the vendor's public key (`vendor.pub`) can then verify that the pool is licensed.
@@ -289,7 +323,8 @@ def _create_license_file(directory: Path, pool_key: str, licensed: Mapping[str, 
         made(feature="render", count=SAMPLE_SEATS["render"], expires=soon),
     ]
     asked = [made(feature=name, count=seats) for name, seats in licensed.items()]
-    codes = [read_code(text, [key.public]) for text in asked or sample]
+    priced = [made(feature=name, paid_with=p.paid_with, price=p.text) for name, p in prices.items()]
+    codes = [read_code(text, [key.public]) for text in (asked or sample) + priced]
     return write_license_file(POOL, 1, codes)
 
 
@@ -389,7 +424,10 @@ def _format_log_tails(servers: Sequence[ChildServer]) -> Iterator[str]:
 
 
 def _install_license(
-    directory: Path, members: Sequence[_DemoServer], licensed: Mapping[str, int]
+    directory: Path,
+    members: Sequence[_DemoServer],
+    licensed: Mapping[str, int],
+    prices: Mapping[str, Price],
 ) -> None:
     """Install the demo's license, unless the pool already has one from an earlier run."""
     with Client([members[0].settings.own_server_entry.api], proxy="") as client:
@@ -397,7 +435,8 @@ def _install_license(
             return
         path = directory / LICENSE_NAME
         if not path.exists():
-            create_file(path, _create_license_file(directory, client.pool().pool_key, licensed))
+            pool_key = client.pool().pool_key
+            create_file(path, _create_license_file(directory, pool_key, licensed, prices))
         client.install_license(path.read_text(encoding="utf-8"))
 
 
@@ -522,7 +561,12 @@ def _format_json_summary(
 
 
 def _welcome_lines(
-    directory: Path, members: Sequence[_DemoServer], licensed: Mapping[str, int], *, kept: bool
+    directory: Path,
+    members: Sequence[_DemoServer],
+    licensed: Mapping[str, int],
+    prices: Mapping[str, Price],
+    *,
+    kept: bool,
 ) -> Iterator[str]:
     """Yield the startup message: the server URLs and some commands to try."""
     first = members[0].settings.own_server_entry.api
@@ -543,7 +587,9 @@ def _welcome_lines(
         "" if first.endswith(":7700") else f" --server {first}",
     )
     yield f"  {licraft} status{option}"
-    feature = next(iter(licensed or SAMPLE_SEATS))
+    feature = next(iter(prices or licensed or SAMPLE_SEATS))
+    if prices:
+        yield f"  {licraft} why{option} {feature}"
     yield f"  {licraft} exec{option} {feature} -- sh -c 'echo working; sleep 30'"
     yield f"  curl {first}/v1/features"
     yield "Ctrl-C stops the pool"

@@ -52,7 +52,7 @@ ALLOCATION_COLUMNS: Columns[tuple[str, AllocationView]] = {
 }
 """The columns of the table that shows one feature's allocation on each server."""
 
-_PRODUCT_COLUMNS: Columns[ProductView] = {
+PRODUCT_COLUMNS: Columns[ProductView] = {
     "PRODUCT": lambda product: product.name,
     "PAID WITH": lambda product: product.paid_with,
     "PRICE": lambda product: product.price or None,
@@ -65,6 +65,7 @@ _PRODUCT_COLUMNS: Columns[ProductView] = {
     "EXPIRES": lambda product: product.expires,
     "STATUS": lambda product: product.status,
 }
+"""The columns of the table that lists products and their prices."""
 
 
 @click.command()
@@ -132,17 +133,18 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     print_features(
         FEATURE_COLUMNS, found, ("VERSION", "DENIED", "LICENSED", "WAITING", "FREE POOL")
     )
-    _print_products([product for seats in found for product in seats.products or ()])
+    print_products([product for seats in found for product in seats.products or ()])
     if not everything:
         print_message(f"no license is installed: {INSTALL_LICENSE_HINT}")
     elif len(found) < len(everything):
         print_message(f"{len(found)} of {len(everything)} features")
 
 
-def _print_products(products: Sequence[ProductView]) -> None:
+def print_products(products: Sequence[ProductView]) -> None:
+    """Print a blank line and a table of products, if there are any."""
     if products:
         click.echo()
-        print_table(_PRODUCT_COLUMNS, products, ("EXPIRES", "LEVEL", "CAP"))
+        print_table(PRODUCT_COLUMNS, products, ("EXPIRES", "LEVEL", "CAP"))
 
 
 def _format_versions(seats: FeatureView) -> str:
@@ -219,7 +221,7 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
         click.echo(f"! {sanitize_for_terminal(seats.warning)}")
     click.echo()
     print_table(ALLOCATION_COLUMNS, seats.servers.items())
-    _print_products([*(seats.products or ()), *(seats.prices or ())])
+    print_products([*(seats.products or ()), *(seats.prices or ())])
 
 
 def _print_product_details(seats: FeatureView) -> None:
@@ -229,4 +231,4 @@ def _print_product_details(seats: FeatureView) -> None:
     click.echo(f"{'seats':<10} {seats.in_use} in use; the unused units would pay for {more} more")
     if seats.warning:
         click.echo(f"! {sanitize_for_terminal(seats.warning)}")
-    _print_products(seats.prices or ())
+    print_products(seats.prices or ())

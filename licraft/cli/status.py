@@ -26,7 +26,7 @@ from licraft.cli.common.pool_summary import (
 )
 from licraft.cli.common.watch import watch_option
 from licraft.cli.features import FEATURE_COLUMNS as FEATURES
-from licraft.cli.features import print_features
+from licraft.cli.features import print_features, print_products
 from licraft.cli.server.listing import SERVER_COLUMNS as SERVERS
 from licraft.schema.features import FeatureList, FeatureView
 from licraft.schema.pool import PoolView
@@ -79,6 +79,7 @@ def print_status(pool: PoolOptions) -> None:
     if features:
         click.echo()
         _print_most_relevant_features(features)
+        _print_most_relevant_products(features)
     if seen.state == "starting" and seen.leader is None:
         print_message(QUORUM_HINT)
 
@@ -108,3 +109,17 @@ def _print_most_relevant_features(features: list[FeatureView]) -> None:
     print_features(_FEATURE_COLUMNS, shown, ("WAITING", "FREE POOL"))
     if rest := len(features) - len(shown):
         click.echo(f"and {rest} more features: `licraft features [--match PATTERN]`")
+
+
+def _print_most_relevant_products(features: list[FeatureView]) -> None:
+    """Print the products that are paid with the features, if there are any.
+
+    If there are too many, only those that are not valid or take the most units are shown.
+    """
+    products = [product for feature in features for product in feature.products or ()]
+    rest = len(products) - _MAX_FEATURES_SHOWN
+    if rest > 0:
+        products.sort(key=lambda product: (product.status == "valid", -product.units))
+    print_products(products[:_MAX_FEATURES_SHOWN])
+    if rest > 0:
+        click.echo(f"and {rest} more products: `licraft features [--match PATTERN]`")

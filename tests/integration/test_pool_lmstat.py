@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from io import StringIO
@@ -15,6 +16,7 @@ from unittest.mock import patch
 import pytest
 from support.lmstat_readers import by_lines, by_paragraphs, check
 from support.processes import ServerPool, wait_for
+from support.token_pool import check_out, run_token_pool
 
 from licraft.cli.lmutil import main as lmutil_main
 from licraft.cli.main import main as licraft_main
@@ -260,3 +262,78 @@ def test_servers_that_are_lost(make_pool):
 
 def _if_status_240(done: CommandResult) -> CommandResult | Literal[False]:
     return done if done.status == 240 else False
+
+
+@pytest.fixture(scope="module")
+def token_pool(tmp_path_factory):
+    with run_token_pool(tmp_path_factory.mktemp("tokens") / "pool") as running:
+        yield running
+
+
+def rows(read, feature):
+    """The user, display and licenses of each holder."""
+    return sorted((user, display, count) for user, _, display, *_, count in read.holders[feature])
+
+
+def test_lmstat_counts_products_once_under_the_feature_that_pays(token_pool):
+    pool = token_pool
+    read = check(lmstat(pool, "-a"))
+    assert read.features == {"lite": (1, 1), "units": (100, 77)}
+    assert rows(read, "lite") == [("dan", "ws-dan", 1)]
+    assert rows(read, "units") == [
+        ("ann", "sim", 25),
+        ("bob", "gui", 21),
+        ("eve", "lite", 2),
+        ("fay", "ws-fay", 3),
+        ("gus", "solve:2", 8),
+        ("hal", "solve", 5),
+        ("ivy", "lite:3", 6),
+    ]
+    assert read.reserved == {"units": 7}
+    for feature, figures in read.features.items():
+        assert check(lmstat(pool, "-f", feature)).features == {feature: figures}
+    licenses = [line.split() for line in lmstat(pool, "-i").splitlines()[9:]]
+    assert [(f[0], f[2]) for f in licenses if f[0] in ("lite", "sim")] == [
+        ("lite", "1"),
+        ("sim", "0"),
+    ]
+
+
+def test_lmstat_shows_a_product_in_seats_if_asked_by_name(token_pool):
+    pool = token_pool
+    sim, solve, mesh = (check(lmstat(pool, "-f", name)) for name in ("sim", "solve", "mesh"))
+    assert (sim.features, rows(sim, "sim")) == ({"sim": (1, 1)}, [("ann", "units:25", 1)])
+    assert (mesh.features, rows(mesh, "mesh")) == ({"mesh": (2, 1)}, [("bob", "units:0", 1)])
+    assert rows(solve, "solve") == [("gus", "units:8", 2), ("hal", "units:5", 1)]
+    assert (solve.features["solve"][1], solve.reserved) == (11, {"solve": 8})
+
+
+def test_a_waiting_request_is_queued_in_units_and_in_seats(token_pool):
+    pool = token_pool
+
+    def list_queued(feature):
+        lines = lmstat(pool, "-f", feature).splitlines()
+        return [(line.split()[2], line.split()[-2]) for line in lines if " queued for " in line]
+
+    assert check_out(pool, "kim", "units", 23).status == 201
+    with ThreadPoolExecutor() as threads:
+        waiting = threads.submit(check_out, pool, "joe", "solve", 4, wait=60)
+        wait_for(lambda: list_queued("units") == [("solve:4", "8")], 20, "joe waits")
+        assert list_queued("solve") == [("units:8", "4")]
+        remove = ("lmremove", "-c", port_at_host_list(pool))
+        lmutil(pool, *remove, "units", "kim", "ws-kim", "ws-kim", token=pool.admin)
+        assert waiting.result().status == 201
+    assert lmutil(pool, *remove, "solve", "joe", "ws-joe", "units:7", token=pool.admin).status
+    removed = lmutil(pool, *remove, "solve", "joe", "ws-joe", "units:8", token=pool.admin)
+    assert removed.stdout.splitlines()[-1] == "solve: 4 taken back"
+
+
+def test_status_lists_prices_below_the_features(token_pool):
+    pool = token_pool
+    shown = run(
+        licraft_main, "status", LICRAFT_SERVERS=pool.urls["alpha"], LICRAFT_TOKEN=pool.client
+    )
+    assert "71 of 101 seats in use" in shown.stdout.splitlines()[0]
+    table = [line.split()[:5] for line in shown.stdout.partition("PRODUCT")[2].splitlines()[1:]]
+    assert ["sim", "units", "25", "1", "25"] in table
+    assert ["solve", "units", "1:5,4:8,9:12", "11", "20"] in table

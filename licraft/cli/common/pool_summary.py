@@ -179,6 +179,9 @@ def _is_feature_exhausted(feature: FeatureView) -> bool:
     """Return whether a feature that users are waiting for has run out of seats.
 
     Return False if some requests wait only because the idle seats are reserved for other users or
-    licensed for other versions.
+    licensed for other versions, or if units are left over that are too few for a product.
     """
+    taken = count_used_seats(feature) + count_reserved_seats(feature)
+    if feature.products and taken < feature.deployed:
+        return False
     return not {WaitReason.RESERVATION, WaitReason.VERSION} & feature.waiting_for.keys()

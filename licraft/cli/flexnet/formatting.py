@@ -38,6 +38,11 @@ def format_group(text: str) -> str:
     return re.sub(r"\W+", "_", _strip_accents(text), flags=re.ASCII).strip("_") or "unnamed"
 
 
+def format_display(feature: str, count: int) -> str:
+    """Format a count of a feature for the display field of a checkout: `sim`, or `solve:4`."""
+    return format_user(feature if count == 1 else f"{feature}:{count}")
+
+
 def format_version(text: str | None) -> str:
     """Format a version as digits with at least one dot.
 

@@ -20,6 +20,7 @@ from licraft.cli.flexnet.snapshot import (
     build_license_lines,
     build_server_list,
     build_server_system,
+    format_display_field,
 )
 from licraft.errors import Denied
 from licraft.schema.checkouts import AuthorizationView
@@ -98,9 +99,7 @@ def lmremove(
             if len(found) > 1:
                 raise click.ClickException(f"{fields[2]} is an old handle: ask lmstat for new ones")
         else:
-            found = [
-                each for each in checkouts if _matches_checkout(fields, _lmstat_identity(each))
-            ]
+            found = [each for each in checkouts if _matches_checkout(fields, each, feature)]
         for checkout in found:
             try:
                 client.remove(checkout.id)
@@ -110,7 +109,10 @@ def lmremove(
     if not found:
         print_message(f"nobody holds {feature} like this: see lmstat -f {feature}")
         return DENIED
-    seats = sum(checkout.count for checkout in found)
+    seats = sum(
+        each.product.count if each.product and each.feature != feature else each.count
+        for each in found
+    )
     return write_lines([format_banner("lmremove"), f"{feature}: {seats} taken back"])
 
 
@@ -136,13 +138,15 @@ def lmhostid(kinds: tuple[str, ...]) -> int:
     )
 
 
-def _matches_checkout(fields: tuple[str, str, str], shown: tuple[str, str, str]) -> bool:
-    """Return whether `lmstat` shows a checkout with the given user, host and display."""
-    user, *machines = fields
-    return matches_user(user, shown[0]) and all(map(is_same_host, machines, shown[1:]))
-
-
-def _lmstat_identity(checkout: AuthorizationView) -> tuple[str, str, str]:
-    """Return a checkout's user, host and display as `lmstat` prints them."""
-    host = formatting.format_host(checkout.client.host)
-    return formatting.format_user(checkout.client.user), host, host
+def _matches_checkout(
+    fields: tuple[str, str, str], checkout: AuthorizationView, feature: str
+) -> bool:
+    """Return whether `lmstat -f feature` shows a checkout with the given user, host and display."""
+    user, host, display = fields
+    shown_host = formatting.format_host(checkout.client.host)
+    shown_display = format_display_field(checkout, feature)
+    return (
+        matches_user(user, formatting.format_user(checkout.client.user))
+        and is_same_host(host, shown_host)
+        and (display == shown_display if shown_display else is_same_host(display, shown_host))
+    )

@@ -83,13 +83,14 @@ class FlexnetQueuedRequest:
     server: FlexnetServer
     handle: int
     wanted: int = 1
+    display: str = ""
     count: int = field(default=0, init=False)
 
     def format_line(self, version: str) -> str:
         """Format the request as one line of `lmstat` output."""
         return (
-            f"    {self.user} {self.host} {self.host} (v{version}) ({self.server} {self.handle})"
-            f" queued for {_format_license_count(self.wanted)}"
+            f"    {self.user} {self.host} {self.display or self.host} (v{version}) ({self.server} "
+            f"{self.handle}) queued for {_format_license_count(self.wanted)}"
         )
 
 

@@ -1,9 +1,13 @@
-"""Fetching of a pool's state, and its conversion to the FlexNet report model."""
+"""Fetching of a pool's state, and its conversion to the FlexNet report model.
+
+Parsers add up the features of a report, so it lists a product's checkouts only under the counted
+feature, in units. A product that has no seats of its own gets a section if it is asked for by name.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
@@ -23,7 +27,7 @@ from licraft.cli.flexnet.report import (
 )
 from licraft.errors import Denied
 from licraft.errors import UnknownFeature as NoSuchFeature
-from licraft.schema.checkouts import AuthorizationView
+from licraft.schema.checkouts import AuthorizationView, ClientInfo
 from licraft.schema.features import FeatureView
 from licraft.schema.licenses import CodeView, LicenseDocument
 from licraft.schema.pool import PoolView
@@ -32,7 +36,7 @@ from licraft.util.value_parsing import parse_server_url
 
 if TYPE_CHECKING:
     from licraft.client import Client
-    from licraft.schema.bookings import BookingView
+    from licraft.schema.bookings import BookedFeature, BookingView
     from licraft.schema.offline import OfflineView
     from licraft.schema.policies import RuleView
 
@@ -61,16 +65,17 @@ class OfflineAndReservedSeats:
     def fetch(cls, client: Client, features: list[FeatureView]) -> OfflineAndReservedSeats:
         """Fetch the pool's offline checkouts, seat reservations and job bookings.
 
-        Each kind is fetched only if one of `features` has such seats.
+        Each kind is fetched only if one of `features` may have such seats.
         """
+        is_product_in_use = any(_has_only_prices(f) and f.in_use for f in features)
         return cls(
-            client.offline() if any(f.commuters > f.booked for f in features) else [],
+            client.offline() if is_product_in_use or any(f.offline for f in features) else [],
             {f.feature: client.rules(f.feature).rules for f in features if f.reserved},
-            client.bookings() if any(f.booked for f in features) else [],
+            client.bookings() if is_product_in_use or any(f.booked for f in features) else [],
         )
 
     def build_report_entries(
-        self, feature: str, server: FlexnetServer, now: datetime
+        self, feature: FeatureView, server: FlexnetServer, now: datetime
     ) -> Iterator[FlexnetHolder | FlexnetReservation]:
         """Yield the `lmstat` entries for a feature's offline, reserved and booked seats.
 
@@ -78,13 +83,17 @@ class OfflineAndReservedSeats:
         reservations. These seats belong to no particular server, so they are listed under `server`.
         """
         for seats in self.offline:
-            if seats.feature == feature and not seats.written_off:
-                yield _build_offline_holder(seats, server, now)
-        for rule in self.rules.get(feature, []):
+            if _count_in_section(seats, feature) and not seats.written_off:
+                yield _build_offline_holder(seats, feature, server, now)
+        rules = self.rules.get(feature.feature, [])
+        for rule in rules:
             if rule.idle:
                 yield FlexnetReservation(rule.idle, *_format_reservation_owner(rule.people), server)
+        # A rule that reserves a product is not among the rules of its units.
+        if feature.products and (rest := feature.reserved - sum(rule.idle for rule in rules)) > 0:
+            yield FlexnetReservation(rest, "GROUP", "products", server)
         for booking in self.bookings:
-            idle = sum(each.count - each.used for each in booking.features if each.name == feature)
+            idle = sum(_count_idle_booked(each, feature) for each in booking.features)
             if booking.state == "booked" and idle:
                 yield FlexnetReservation(
                     idle, "GROUP", formatting.format_group(f"job {booking.id}"), server
@@ -99,7 +108,7 @@ class LmstatSnapshot:
     license: LicenseDocument
     features: list[FeatureView]
     checkouts: dict[str, list[AuthorizationView]]
-    """The checkouts of each feature."""
+    """The checkouts of each feature. Those of a product are under its counted feature too."""
     unlisted: frozenset[str]
     """The servers whose checkouts could not all be listed."""
     waiting: list[QueuedView] = field(default_factory=list)
@@ -142,30 +151,64 @@ class LmstatSnapshot:
         for seats in self.features:
             holders = self.checkouts.get(seats.feature, [])
             uses: list[FlexnetHolder | FlexnetReservation | FlexnetQueuedRequest] = [
-                _build_holder(checkout, servers[checkout.server], handle)
+                _build_holder(checkout, seats, servers[checkout.server], handle)
                 for checkout, handle in assign_handles(holders)
-                if checkout.server in servers
+                if checkout.server in servers and _count_in_section(checkout, seats)
             ]
-            listed = Counter[str]()
-            for checkout in holders:
-                listed[checkout.server] += checkout.count
-            for name in sorted(self.unlisted & seats.servers.keys() & servers.keys()):
-                if (missing := seats.servers[name].in_use - listed[name]) > 0:
-                    uses.append(FlexnetReservation(missing, "GROUP", UNLISTED, servers[name]))
-            uses += self.set_aside.build_report_entries(seats.feature, speaker, now)
+            set_aside = list(self.set_aside.build_report_entries(seats, speaker, now))
             uses += [
-                _build_queued_request(request, servers[request.server])
-                for request in self.waiting
-                if request.feature == seats.feature and request.server in servers
+                FlexnetReservation(missing, "GROUP", UNLISTED, servers[name])
+                for name, missing in self._count_unlisted(seats, set_aside).items()
+                if missing > 0 and name in servers
+            ]
+            uses += set_aside
+            uses += [
+                _build_queued_request(request, seats, servers[request.server])
+                for request in self._list_waiting(seats)
+                if request.server in servers
             ]
             yield FeatureSection(
                 seats.feature,
                 formatting.format_version(seats.version),
                 vendors.get(seats.feature, "licraft"),
                 formatting.parse_api_date(seats.expires),
-                seats.entitled,
+                # Scripts subtract the seats in use to get those that they can still have.
+                seats.deployed if _has_only_prices(seats) else seats.entitled,
                 uses,
             )
+
+    def _count_unlisted(
+        self, seats: FeatureView, set_aside: list[FlexnetHolder | FlexnetReservation]
+    ) -> Mapping[str, int]:
+        """Count a feature's seats in use whose holders could not be listed, by server."""
+        if not self.unlisted:
+            return {}
+        listed = Counter[str]()
+        for checkout in self.checkouts.get(seats.feature, []):
+            listed[checkout.server] += _count_in_section(checkout, seats)
+        # The seats of a product and leveled units are known only for the pool as a whole.
+        if _has_only_prices(seats):
+            known = listed.total() + sum(entry.count for entry in set_aside)
+            return {min(self.unlisted): seats.in_use - known}
+        if seats.leveled:
+            return {min(self.unlisted): seats.in_use - listed.total()}
+        return {
+            name: seats.servers[name].in_use - listed[name]
+            for name in sorted(self.unlisted & seats.servers.keys())
+        }
+
+    def _list_waiting(self, seats: FeatureView) -> list[QueuedView]:
+        """List the requests that are waiting for a feature."""
+        waiting = [request for request in self.waiting if _count_in_section(request, seats)]
+        if not _has_only_prices(seats):
+            return waiting
+        # A request stands in the queue of each feature that can pay for it.
+        first_queue: dict[ClientInfo, str] = {}
+        return [
+            request
+            for request in waiting
+            if first_queue.setdefault(request.client, request.feature) == request.feature
+        ]
 
 
 def build_server_system(view: PoolView, license: LicenseDocument) -> LicenseServerSystem:
@@ -195,11 +238,16 @@ def build_server_list(view: PoolView) -> list[FlexnetServer]:
 
 
 def build_license_lines(license: LicenseDocument) -> list[LicenseLine]:
-    """Convert the codes in a pool's license file to report entries."""
+    """Convert the codes in a pool's license file to report entries.
+
+    A price code has a count of 0. It is left out if that could hide the feature's own seats.
+    """
+    codes = [code for code in license.codes if code.status in _REPORTED_CODE_STATUSES]
+    with_seats = {code.feature for code in codes if not code.paid_with}
     return [
         _build_license_line(code)
-        for code in license.codes
-        if code.status in _REPORTED_CODE_STATUSES
+        for code in codes
+        if not code.paid_with or code.feature not in with_seats
     ]
 
 
@@ -236,22 +284,60 @@ def _group_checkouts_by_feature(
     found: dict[str, dict[str, AuthorizationView]] = {}
     for checkout in sorted(listed, key=lambda each: each.server not in down):
         found.setdefault(checkout.feature, {})[checkout.id] = checkout
+        if checkout.product:
+            found.setdefault(checkout.product.feature, {})[checkout.id] = checkout
     return {feature: [*checkouts.values()] for feature, checkouts in found.items()}
 
 
-def _build_holder(checkout: AuthorizationView, server: FlexnetServer, handle: int) -> FlexnetHolder:
+def format_display_field(row: AuthorizationView | OfflineView | QueuedView, feature: str) -> str:
+    """Return the display field of a row under `feature`, or "" to repeat the host name.
+
+    Under the counted feature it names the product, and under the product it names the units.
+    """
+    if not row.product:
+        return ""
+    other = row.product if row.feature == feature else row
+    return formatting.format_display(other.feature, other.count)
+
+
+def _has_only_prices(seats: FeatureView) -> bool:
+    """Return whether a feature is a product without seats of its own."""
+    return bool(seats.prices) and not seats.servers
+
+
+def _count_in_section(row: AuthorizationView | OfflineView | QueuedView, seats: FeatureView) -> int:
+    """Return how many licenses a row has in a feature's section.
+
+    Rows with 0 are left out, because some parsers count every line as at least one license.
+    """
+    held = row.product if _has_only_prices(seats) else row
+    return held.count if held and held.feature == seats.feature else 0
+
+
+def _count_idle_booked(booked: BookedFeature, seats: FeatureView) -> int:
+    """Return how many licenses a booking holds idle in a feature's section."""
+    if not booked.paid or _has_only_prices(seats):
+        return booked.count - booked.used if booked.name == seats.feature else 0
+    idle = booked.paid.count - (booked.units_used or 0)
+    return idle if booked.paid.feature == seats.feature else 0
+
+
+def _build_holder(
+    checkout: AuthorizationView, section: FeatureView, server: FlexnetServer, handle: int
+) -> FlexnetHolder:
     return FlexnetHolder(
         formatting.format_user(checkout.client.user),
         formatting.format_host(checkout.client.host),
         server,
         handle,
         datetime.fromisoformat(checkout.granted_at).astimezone(),
-        checkout.count,
+        _count_in_section(checkout, section),
+        format_display_field(checkout, section.feature),
     )
 
 
 def _build_offline_holder(
-    seats: OfflineView, server: FlexnetServer, now: datetime
+    seats: OfflineView, section: FeatureView, server: FlexnetServer, now: datetime
 ) -> FlexnetHolder:
     since, until = datetime.fromisoformat(seats.since), datetime.fromisoformat(seats.until)
     left_s = max(0, round((until - now).total_seconds()))
@@ -261,7 +347,8 @@ def _build_offline_holder(
         server,
         formatting.derive_handles(seats.id)[0],
         since.astimezone(),
-        seats.count,
+        _count_in_section(seats, section),
+        format_display_field(seats, section.feature),
         linger=(left_s, round((until - since).total_seconds())),
     )
 
@@ -288,13 +375,16 @@ def _fetch_waiting_requests(client: Client, feature: str | None) -> list[QueuedV
         return []
 
 
-def _build_queued_request(request: QueuedView, server: FlexnetServer) -> FlexnetQueuedRequest:
-    user, host = (
+def _build_queued_request(
+    request: QueuedView, section: FeatureView, server: FlexnetServer
+) -> FlexnetQueuedRequest:
+    return FlexnetQueuedRequest(
         formatting.format_user(request.client.user),
         formatting.format_host(request.client.host),
-    )
-    return FlexnetQueuedRequest(
-        user, host, server, formatting.derive_handles(request.id)[0], request.count
+        server,
+        formatting.derive_handles(request.id)[0],
+        _count_in_section(request, section),
+        format_display_field(request, section.feature),
     )
 
 

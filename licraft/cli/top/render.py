@@ -28,9 +28,10 @@ from licraft.cli.common.pool_summary import (
     format_pool_summary,
 )
 from licraft.cli.common.queue_messages import format_queue_position, format_wait_reason
+from licraft.cli.features import PRODUCT_COLUMNS
 from licraft.cli.top.pool_state import SORT_ORDERS, ObservedPool, count_free_seats
 from licraft.cli.top.ui_state import UiState
-from licraft.schema.checkouts import AuthorizationView, ClientInfo
+from licraft.schema.checkouts import AuthorizationView
 from licraft.schema.events import EventKind, PoolEvent
 from licraft.schema.features import FeatureView
 from licraft.schema.queue import QueuedView, QueuePosition
@@ -39,13 +40,14 @@ from licraft.util.value_parsing import format_duration
 T = TypeVar("T")
 
 _BAR_WIDTH = 16
+_MAX_PRODUCTS = 2
 _OVERVIEW_KEY_HINTS = "q quit   ? help   Enter open   / search   s sort   d denials"
 _FEATURE_KEY_HINTS = "Esc back   / search   d denials   q quit"
 _HELP = """\
 Up, Down, PgUp, PgDn   select a row
 Enter                  show who holds seats of the selected feature
 Esc                    go back, or clear the search
-/                      search features, or users, hosts and apps
+/                      search features, products, users, hosts and apps
 s                      sort features by another column
 d                      show only denials, or all events
 q                      quit
@@ -62,19 +64,29 @@ _HIGHLIGHTED_EVENTS = (EventKind.DENIED, EventKind.EXPIRED, EventKind.REVOKED)
 def visible_features(observed: ObservedPool, ui: UiState) -> list[FeatureView]:
     """Return the features that match the search, in the selected sort order."""
     denied, order = observed.count_recent_denials(), SORT_ORDERS[ui.order]
-    found = [f for f in observed.features if ui.search.lower() in f.feature.lower()]
+    found = [
+        feature
+        for feature in observed.features
+        if any(
+            ui.search.lower() in name.lower()
+            for name in (feature.feature, *(product.name for product in feature.products or []))
+        )
+    ]
     return sorted(found, key=lambda feature: order(feature, denied))
 
 
 def visible_holders(observed: ObservedPool, ui: UiState) -> list[AuthorizationView]:
     """Return the checkouts of the viewed feature that match the search, oldest first."""
     return [
-        h for h in observed.holders if h.feature == ui.feature and _matches_search(h.client, ui)
+        h
+        for h in observed.holders
+        if ui.feature in (h.feature, (h.product or h).feature) and _matches_search(h, ui)
     ]
 
 
-def _matches_search(client: ClientInfo, ui: UiState) -> bool:
-    return ui.search.lower() in f"{client.user} {client.host} {client.app}".lower()
+def _matches_search(row: AuthorizationView | QueuedView, ui: UiState) -> bool:
+    client, product = row.client, f" {row.product.feature}" if row.product else ""
+    return ui.search.lower() in f"{client.user} {client.host} {client.app}{product}".lower()
 
 
 def visible_row_keys(observed: ObservedPool, ui: UiState) -> list[str]:
@@ -94,8 +106,10 @@ def render_screen(observed: ObservedPool, ui: UiState, columns: int, lines: int)
     events = _render_events(observed, ui, max(0, (lines - len(top) - 2) // 3) if lines >= 14 else 0)
     room = lines - len(top) - len(events) - 1
     if ui.feature:
-        queue = _render_queue_table(observed, ui, columns, room // 2)
-        table = [*_render_holder_table(observed, ui, columns, room - len(queue)), *queue]
+        prices = _render_product_table(observed, ui, columns, room // 2)
+        queue = _render_queue_table(observed, ui, columns, (room - len(prices)) // 2)
+        holders = _render_holder_table(observed, ui, columns, room - len(prices) - len(queue))
+        table = [*prices, *holders, *queue]
     else:
         table = _render_feature_table(observed, ui, columns, room)
     blank = [Text()] * (room - len(table))
@@ -157,7 +171,10 @@ def _render_feature_table(
         "QUEUE": lambda feature: count_waiting_requests(feature) or None,
         "DENIED": lambda feature: denied[feature.feature] or None,
         "STATUS": lambda feature: "" if feature.status == "valid" else feature.status,
+        "PRODUCTS": lambda feature: _summarize_products(feature, ui),
     }
+    if not any(feature.products for feature in observed.features):
+        del table["PRODUCTS"]
     if not any(map(count_reserved_seats, observed.features)):
         del table["RESERVED"]
     if not any(
@@ -165,12 +182,61 @@ def _render_feature_table(
         for f in observed.features
     ):
         del table["QUEUE"]
-    optional = ("STATUS", "", "DENIED", "SEATS", "NEEDED", "QUEUE", "RESERVED", "IN USE")
+    spare = ("STATUS", "", "DENIED", "PRODUCTS")
+    optional = (*spare, "SEATS", "NEEDED", "QUEUE", "RESERVED", "IN USE")
     found = visible_features(observed, ui)
     chosen = ui.selected_row([feature.feature for feature in found])
     return _render_table(
         table, found, lambda f: f.feature == chosen, _feature_color, optional, columns, room
     )
+
+
+def _summarize_products(feature: FeatureView, ui: UiState) -> str:
+    """List the products that take the most of a feature's units, such as `sim 50, mesh 21`.
+
+    Those that match the search come first.
+    """
+    products = sorted(
+        feature.products or [], key=lambda p: (ui.search.lower() not in p.name.lower(), -p.units)
+    )
+    parts = [f"{product.name} {product.units}" for product in products[:_MAX_PRODUCTS]]
+    return ", ".join(parts + ["..."] * (len(products) > _MAX_PRODUCTS))
+
+
+def _render_product_table(
+    observed: ObservedPool, ui: UiState, columns: int, room: int
+) -> list[Text]:
+    """Render the prices that the viewed feature has a part in, followed by a blank line.
+
+    The products that match the search come first, and then those that take the most units.
+    """
+    found = [
+        product
+        for feature in observed.features
+        if feature.feature == ui.feature
+        for product in (*(feature.products or []), *(feature.prices or []))
+    ]
+    if not found or room < 3:
+        return []
+    found.sort(key=lambda p: (ui.search.lower() not in p.name.lower(), -p.units))
+    optional = ("STATUS", "EXPIRES", "LEVEL", "CAP", "PAID WITH")
+    table = _render_table(
+        PRODUCT_COLUMNS, found, lambda _: False, lambda _: "", optional, columns, room - 1
+    )
+    return [*table, Text()]
+
+
+def _select_count_columns(
+    rows: Sequence[AuthorizationView | QueuedView],
+) -> Columns[AuthorizationView | QueuedView]:
+    """Return the columns for the seats of `rows`, with any products and units."""
+    if not any(row.product for row in rows):
+        return {"SEATS": lambda row: row.count}
+    return {
+        "PRODUCT": lambda row: (row.product or row).feature,
+        "SEATS": lambda row: (row.product or row).count,
+        "PAID": lambda row: f"{row.count} {row.feature}" if row.product else "",
+    }
 
 
 def _render_holder_table(
@@ -179,7 +245,7 @@ def _render_holder_table(
     table: Columns[AuthorizationView] = {
         "USER": lambda holder: holder.client.user,
         "HOST": lambda holder: holder.client.host,
-        "SEATS": lambda holder: holder.count,
+        **_select_count_columns(observed.holders),
         "HELD FOR": lambda holder: format_age(holder.granted_at),
         "LAST SEEN": lambda holder: format_age(holder.last_heartbeat),
         "APP": lambda holder: holder.client.app,
@@ -208,11 +274,12 @@ def _render_queue_table(observed: ObservedPool, ui: UiState, columns: int, room:
         "QUEUE": lambda request: request.place,
         "USER": lambda request: request.client.user,
         "HOST": lambda request: request.client.host,
-        "SEATS": lambda request: request.count,
+        **_select_count_columns(observed.queue),
         "WAITING": lambda request: format_age(request.since),
         "REASON": lambda request: format_wait_reason(request.reason),
     }
-    found = [request for request in observed.queue if _matches_search(request.client, ui)]
+    # A request for a product may also stand in the queues of the features that can pay for it.
+    found = [r for r in observed.queue if r.feature == ui.feature and _matches_search(r, ui)]
     if observed.holders_feature != ui.feature or not found or room < 3:
         return []
     optional = ("HOST", "SEATS", "WAITING")
@@ -274,7 +341,7 @@ def _render_events(observed: ObservedPool, ui: UiState, room: int) -> list[Text]
     for event in reversed(observed.denials if ui.denials_only else observed.events):
         if len(found) == room - 1:
             break
-        if ui.feature in ("", event.feature):
+        if event.is_about(ui.feature):
             found.append(event)
     head = "DENIALS" if ui.denials_only else "RECENT ACTIVITY"
     return [Text(head, style="dim"), *map(_render_event_line, found)]
@@ -294,6 +361,11 @@ def describe_event(event: PoolEvent) -> str:
     if event.kind is EventKind.MISSED:
         return f"{event.count} events were skipped because they arrived too fast"
     client, what = event.client, format_seats(event.count, event.feature)
+    if product := event.product:
+        what = format_seats(product.count, product.feature)
+        # A request that is held up by a cap has a count of 0, which is not its price.
+        if event.count or event.kind not in (EventKind.WAITING, EventKind.DENIED):
+            what += f" ({event.count} {event.feature})"
     if client is None:
         who = "somebody"
     else:
@@ -308,6 +380,8 @@ def describe_event(event: PoolEvent) -> str:
             return f"{who} stopped sending heartbeats and lost {what}{for_s}"
         case EventKind.REVOKED:
             return f"{who} had {what} revoked{for_s}"
+        case EventKind.REPRICED:
+            return f"{who} now holds {what}"
         case EventKind.WAITING:
             place = QueuePosition(event.place, event.reason)
             return (

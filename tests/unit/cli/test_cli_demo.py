@@ -306,3 +306,24 @@ def test_sample_license_is_bound_to_the_pool_and_one_feature_expires_soon(start,
     }
     assert {code["pool_key"] for code in codes.values()} == {POOL_KEY}
     assert [code["expires"] is not None for code in codes.values()].count(True) == 1
+
+
+def test_products_are_paid_with_the_first_feature(start, port, tmp_path):
+    place = tmp_path / "pool"
+    sold = ("--feature", "units=100", "--feature", "cad=1", "--product", "solve=1:5,4:8")
+    process = start("--port", str(port), "--servers", "1", "--dir", str(place), *sold)
+    read_until(process.stdout, "Ctrl-C")
+    verify = ["license", "verify", f"{place}/demo.lic", "--key", f"{place}/vendor.pub", "--json"]
+    result = CliRunner().invoke(cli, [*verify, "--pool", "demo", "--pool-key", POOL_KEY])
+    code = json.loads(result.output)["codes"][-1]
+    assert (code["feature"], code["paid_with"], code["price"]) == ("solve", "units", "1:5,4:8")
+
+
+@pytest.mark.parametrize(
+    ("product", "said"),
+    [("mesh", "expected a name and a price"), ("cad=2", "cad pays for"), ("a=4:8,1:5", "order")],
+)
+def test_a_bad_product_is_refused_before_anything_starts(product, said):
+    result = CliRunner().invoke(cli, ["demo", "--product", product])
+    assert result.exit_code == 2
+    assert said in result.output

@@ -20,7 +20,7 @@ from licraft.cli.flexnet.snapshot import (
 from licraft.errors import Denied, PoolUnavailable, UnknownFeature
 from licraft.schema.bookings import BookedFeature, BookingView
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, ClientInfo
-from licraft.schema.features import AllocationView, BorrowingView, FeatureView
+from licraft.schema.features import AllocationView, BorrowingView, FeatureView, ProductView
 from licraft.schema.licenses import LicenseDocument, LicenseView
 from licraft.schema.offline import OfflineView
 from licraft.schema.policies import RuleList, RuleView
@@ -317,3 +317,29 @@ def test_each_pool_is_seen_once(answers):
     )
     found = [view.pool for _, view in connect_to_each_pool(PoolOptions(names, False, None))]
     assert found == ["acme", "other"]
+
+
+def test_leveled_units_of_a_silent_server_stay_in_use():
+    """They are in no server's `in_use`, so only the pool's total shows that they are missing."""
+
+    class LevelingClient(FakeClient):
+        def feature(self, name: str, index: int) -> FeatureView:
+            view = super().feature(name, index)
+            view.servers["beta"].in_use -= 21
+            view.commuters = view.leveled = 21
+            return view
+
+    client = LevelingClient([seat("a", count=25), seat("b", "beta", count=21)], silent=("beta",))
+    read = check(shown(client))
+    assert (read.features, read.reserved) == ({"cad": (100, 46)}, {"cad": 21})
+
+
+def test_units_that_are_reserved_for_a_product_count_as_in_use():
+    class ReservingClient(FakeClient):
+        def feature(self, name: str, index: int) -> FeatureView:
+            view = super().feature(name, index)
+            view.reserved, view.products = 50, [ProductView("sim", "cad", "25")]
+            return view
+
+    client = ReservingClient([seat("a")], kept=OfflineAndReservedSeats([], {"cad": []}, []))
+    assert check(shown(client)).features == {"cad": (100, 51)}

@@ -4,7 +4,7 @@ import pytest
 
 from licraft.cli.common.output import join_names, wrap_to_terminal
 from licraft.cli.common.pool_summary import collect_alerts, format_pool_summary, servers_for_display
-from licraft.schema.features import BorrowingView, FeatureView, OpenBorrow
+from licraft.schema.features import BorrowingView, FeatureView, OpenBorrow, ProductView
 from licraft.schema.licenses import LicenseView
 from licraft.schema.pool import PoolView
 from licraft.schema.servers import ServerView
@@ -122,3 +122,10 @@ def test_long_lines_fit_a_terminal_and_stay_whole_for_scripts(monkeypatch):
     lines = wrap_to_terminal(line).splitlines()
     assert all(len(part) <= 40 for part in lines)
     assert [part[:2] for part in lines] == ["! ", "  ", "  "]
+
+
+@pytest.mark.parametrize(("in_use", "said"), [(88, "short of seats"), (100, "full")])
+def test_units_are_not_full_while_some_are_left_over(in_use, said):
+    units = seats("units", in_use, elsewhere=25)
+    units.products = [ProductView("sim", "units", "25")]
+    assert format_pool_summary(pool(), [units]).startswith(f"units is {said}, 25 seats needed")

@@ -9,9 +9,9 @@ from licraft.cli.top.pool_state import SORT_ORDERS, ObservedPool
 from licraft.cli.top.render import describe_event, render_screen, visible_features, visible_row_keys
 from licraft.cli.top.terminal import decode_keys
 from licraft.cli.top.ui_state import UiState
-from licraft.schema.checkouts import AuthorizationView, ClientInfo
+from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent
-from licraft.schema.features import BorrowingView, FeatureView
+from licraft.schema.features import BorrowingView, FeatureView, ProductView
 from licraft.schema.licenses import LicenseView
 from licraft.schema.pool import PoolView
 from licraft.schema.queue import QueuedView
@@ -189,3 +189,46 @@ def test_events_are_described_in_words(told, words):
 def test_keys_have_names_and_unknown_ones_do_nothing():
     typed = b"\x1b[A\x1bOBq\x1b[5~\x1b[1;5C\r\x1b\x00\xc3\xa9"
     assert decode_keys(typed) == ["up", "down", "q", "page up", "enter", "escape", "\u00e9"]
+
+
+def screen_with_products(view: UiState, columns: int = 80, lines: int = 24) -> list[list[str]]:
+    """The words of each line, for a pool in which cad pays for gui, which is leveled, and solve."""
+    found = seen()
+    cad = found.features[0]
+    cad.commuters = cad.leveled = 1
+    cad.products = [
+        ProductView("gui", "cad", "1", level=["user"], in_use=1, units=1),
+        ProductView("solve", "cad", "1:5,4:8", in_use=4, units=8),
+    ]
+    found.holders[0].product = FeatureCount("gui", 1)
+    found.holders[1].product, found.holders[1].count = FeatureCount("solve", 4), 8
+    return [line.plain.split() for line in render_screen(found, view, columns, lines)]
+
+
+def test_searching_for_a_product_finds_the_feature_that_pays():
+    _, _, _, head, row, after_rows, *_ = screen_with_products(UiState(search="GU"), 120)
+    assert head[-1] == "PRODUCTS"
+    assert (row[0], row[2:]) == ("cad", ["9", "10", "1", "gui", "1,", "solve", "8"])
+    assert not after_rows
+
+
+def test_a_feature_shows_its_prices_and_each_holder_with_product_and_units():
+    lines = screen_with_products(UiState(feature="cad", search="solve"))
+    assert lines[4][:5] == ["solve", "cad", "1:5,4:8", "4", "8"]
+    assert [line[0] for line in lines if "solve" in line[1:]] == ["bob"]
+    assert " solve 4 8 cad " in next(" ".join(line) for line in lines if line[:1] == ["bob"])
+    for height in range(1, 30):
+        assert len(screen_with_products(UiState(feature="cad"), 40, height)) <= height
+
+
+@pytest.mark.parametrize(
+    ("kind", "units", "said"),
+    [
+        (EventKind.GRANTED, 0, "checked out 4 seats of solve (0 cad)"),
+        (EventKind.REPRICED, 8, "now holds 4 seats of solve (8 cad)"),
+        (EventKind.WAITING, 0, "is waiting for 4 seats of solve"),
+    ],
+)
+def test_events_of_a_product_name_its_units(kind, units, said):
+    told = event(kind, count=units, product=FeatureCount("solve", 4))
+    assert describe_event(told) == f"ann on ws12 {said}"
