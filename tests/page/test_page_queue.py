@@ -7,6 +7,7 @@ import pytest
 from support.processes import wait_for
 
 from page.browser import missing
+from page.helpers import feature_row
 
 if reason := missing():  # No browser is installed. The gate installs one, and fails on a skip.
     pytest.skip(reason, allow_module_level=True)
@@ -37,8 +38,8 @@ def test_a_request_blocked_by_a_limit_is_listed_and_does_not_delay_others(open_u
             cards = [r"1\. .*\(limit reached\)", r"2\. .*\(not enough seats\)"]
             for viewer in (page, open_ui("#/feature/cad", token="")):
                 expect(viewer.locator(".waits li")).to_contain_text([*map(re.compile, cards)])
-                expect(viewer.locator("article").first).to_contain_text("1 seat short")
-                expect(viewer.locator("article").first).to_contain_text("2 in the queue")
+                expect(feature_row(viewer, "cad")).to_contain_text("1 seat short")
+                expect(feature_row(viewer, "cad")).to_contain_text("2 in the queue")
                 events = viewer.locator(".events")
                 expect(events).to_contain_text("cad: 1st in the queue (limit reached)")
             page.get_by_role("searchbox").first.fill("nora")
