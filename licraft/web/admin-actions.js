@@ -3,8 +3,9 @@
 
 import { apiRequest } from "./api.js";
 import { ChangeForm, openDialog } from "./dialog.js";
-import { formatCount, formatTime } from "./format.js";
+import { formatTime } from "./format.js";
 import { html } from "./library.js";
+import { describeSeats } from "./products.js";
 
 const encode = encodeURIComponent;
 
@@ -12,7 +13,8 @@ const encode = encodeURIComponent;
 const simpleAction = (method, to, outcome) => () => apiRequest(to, { method }).then(() => outcome);
 
 /** Confirm moving a waiting request to the front of the queue. */
-export function confirmMoveToFront({ id, client, feature, count: seats }) {
+export function confirmMoveToFront(request) {
+  const { id, client, feature } = request;
   const who = client.user || "this client";
   openDialog(
     () => html`<${ChangeForm}
@@ -20,20 +22,21 @@ export function confirmMoveToFront({ id, client, feature, count: seats }) {
       submitLabel="Move to front"
       onConfirm=${simpleAction("POST", `v1/queue/${encode(id)}/first`, { message: `Moved ${who} to the front of the queue for ${feature}.` })}
     >
-      <p>This request for ${formatCount(seats, "seat")} of ${feature} will be served next. The other requests will wait longer.</p>
+      <p>This request for ${describeSeats(request)} will be served next. The other requests will wait longer.</p>
     <//>`,
   );
 }
 
 /** Confirm freeing the offline seats of a lost machine. */
-export function confirmWriteOff({ id, client, feature, count: seats, until }) {
+export function confirmWriteOff(offline) {
+  const { id, client, count: seats, until } = offline;
   const whose = `${client.user || "an unnamed user"}${client.host && ` on ${client.host}`}`;
   openDialog(
     () => html`<${ChangeForm}
-      title=${`Write off ${formatCount(seats, "seat")} of ${feature}?`}
+      title=${`Write off ${describeSeats(offline)}?`}
       submitLabel="Write off"
       dangerous
-      onConfirm=${simpleAction("DELETE", `v1/offline/${encode(id)}`, { message: `Wrote off ${formatCount(seats, "seat")} of ${feature} held by ${whose}.` })}
+      onConfirm=${simpleAction("DELETE", `v1/offline/${encode(id)}`, { message: `Wrote off ${describeSeats(offline)} held by ${whose}.` })}
     >
       <p>
         Do this only if the machine is lost. The ${seats > 1 ? "seats become" : "seat becomes"} available

@@ -4,7 +4,7 @@ import { apiRequest, baseUrl, canView, me } from "./api.js";
 import { secondsSince } from "./clock.js";
 import { isToday } from "./format.js";
 import { computed, effect, signal } from "./library.js";
-import { tabVisible } from "./state.js";
+import { rowOf, tabVisible } from "./state.js";
 import { live, streamLimitReached, subscribe } from "./stream.js";
 
 const HOUR_S = 3600;
@@ -16,7 +16,7 @@ const REFRESH_MS = 10_000;
 export const denials = signal(null);
 
 const byFeature = (test) =>
-  computed(() => Map.groupBy((denials.value ?? []).filter(test), (event) => event.feature));
+  computed(() => Map.groupBy((denials.value ?? []).filter(test), (event) => rowOf(event.feature)));
 
 export const deniedLastHour = byFeature(({ time }) => secondsSince(time) < HOUR_S);
 export const deniedToday = byFeature(({ time }) => secondsSince(time) < HOUR_S || isToday(time));

@@ -4,6 +4,7 @@ import { apiRequest, canChange } from "./api.js";
 import { ChangeForm, openDialog } from "./dialog.js";
 import { formatCount, formatNumber } from "./format.js";
 import { html, useState } from "./library.js";
+import { leveledUnits } from "./state.js";
 
 /** A table of each server's seats in use, allocation and target. */
 export function Distribution({ seats }) {
@@ -32,7 +33,8 @@ export function Distribution({ seats }) {
           </tr>`,
         )}
       </tbody>
-    </table>`;
+    </table>
+    ${leveledUnits(seats) > 0 && html`<p class="soft small">Leveled products use another ${formatNumber(leveledUnits(seats))}, which belong to no server.</p>`}`;
 }
 
 /** Open the dialog that sets a feature's distribution and borrowing threshold. */

@@ -5,7 +5,7 @@ import { Contact } from "./contact.js";
 import { DenialList } from "./denial-list.js";
 import { deniedToday } from "./denials.js";
 import { Distribution } from "./distribution.js";
-import { formatCount, formatDate, formatExpiry } from "./format.js";
+import { formatDate, formatExpiry } from "./format.js";
 import { HistoryChart } from "./history-chart.js";
 import { Holders, useHolders } from "./holders.js";
 import { html } from "./library.js";
@@ -13,25 +13,31 @@ import { openLicenseDialog } from "./license-dialog.js";
 import { FeatureRules } from "./policy.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { Bookings, OfflineSeats, useBookings, useOffline } from "./pool-held-seats.js";
+import { OtherPrices, ProductTable } from "./price-list.js";
+import { describeCode, isAbout } from "./products.js";
 import { FeatureQueue } from "./queue.js";
 import { ReleaseRequests, useReleaseRequests } from "./release-requests.js";
 import { updateView, view, viewUrl } from "./router.js";
-import { freeSeats, pool } from "./state.js";
+import { freeSeats, pool, rowOf } from "./state.js";
 
 const HOUR_MS = 3_600_000;
 
 /** On a phone the sections are stacked, with waiting and denied requests first. */
 export function FeatureDetails({ seats }) {
   const name = seats.feature;
-  const own = (item) => item.feature === name;
-  return html`<div class="open" tabindex="-1">
+  const own = (item) => isAbout(item, name);
+  // The URL may name a product that this feature pays for. Then only its holders are listed.
+  const selected = rowOf(view.value.feature) === name ? view.value.feature : name;
+  return html`<${ProductTable} seats=${seats} selected=${selected} />
+  <div class="open" tabindex="-1">
     <div class="side wanting">
       <${FeatureQueue} name=${name} />
-      <${DenialList} all=${deniedToday.value.get(name)} />
+      <${OtherPrices} seats=${seats} />
+      <${DenialList} all=${deniedToday.value.get(name)} feature=${name} />
       <${ReleaseRequests} title="Release requests" all=${useReleaseRequests().filter(own)} />
       <${Contact} feature=${name} />
     </div>
-    <${FeatureHolders} seats=${seats} />
+    <${FeatureHolders} seats=${seats} name=${selected} />
     <div class="side">
       <${Bookings} resource=${useBookings()} test=${own} />
       <${OfflineSeats} resource=${useOffline()} test=${own} />
@@ -44,13 +50,17 @@ export function FeatureDetails({ seats }) {
   </div>`;
 }
 
-function FeatureHolders({ seats }) {
-  const name = seats.feature;
+/** The holders of `name`, which is the feature itself or a product that it pays for. */
+function FeatureHolders({ seats, name }) {
   const search = (canSeeNames() && view.value.feature === name && view.value.user) || "";
   const nobody = freeSeats(seats) === seats.deployed ? "No holders: all seats are free." : "No online checkouts.";
   return html`<div class="holders">
     <div class="title">
-      <h3>Holders</h3>
+      ${
+        name === seats.feature
+          ? html`<h3>Holders</h3>`
+          : html`<h3>Holders of ${name} <a href=${viewUrl({ feature: seats.feature })}>Show all products</a></h3>`
+      }
       ${
         canSeeNames()
           ? html`<input
@@ -76,13 +86,13 @@ function FeatureHolders({ seats }) {
 const CodeStatus = ({ status }) =>
   !["valid", "not_started"].includes(status) && html`, <span class="bad">${status.replaceAll("_", " ")}</span>`;
 
-/** The license codes that provide a feature's seats. */
+/** The license codes that provide a feature's seats, and the price codes that it has a part in. */
 function FeatureLicense({ name }) {
   const resource = useResource("v1/license", ({ kind }) => kind === "license", {
     intervalMs: HOUR_MS,
     cacheKey: pool.value.license.sequence,
   });
-  const codes = resource.result?.codes.filter((code) => code.feature === name) ?? [];
+  const codes = resource.result?.codes.filter((code) => code.feature === name || code.paid_with === name) ?? [];
   return html`<h3>
       License
       ${canChange() && html`<button onClick=${openLicenseDialog}>Renew or add</button>`}
@@ -90,7 +100,7 @@ function FeatureLicense({ name }) {
     <ul class="codes">
       ${codes.map(
         (code) => html`<li key=${code.id}>
-          ${formatCount(code.count, "seat")} ${code.status === "not_started" && `from ${formatDate(code.starts)} `}
+          ${describeCode(code, false)} ${code.status === "not_started" && `from ${formatDate(code.starts)} `}
           ${code.expires ? `until ${formatExpiry(code.expires)}` : "with no expiration"}
           <${CodeStatus} status=${code.status} />
           <small class="soft">Vendor ${code.vendor}, code ${code.id}</small>

@@ -4,13 +4,13 @@ import { countDenials, deniedLastHour } from "./denials.js";
 import { FeatureDetails } from "./feature-details.js";
 import { expiresSoon, FILTERS, interaction, matchingFeatures, ORDERS, sortedFeatures } from "./feature-order.js";
 import { Filters } from "./filters.js";
-import { formatCount, formatExpiry, formatNumber } from "./format.js";
+import { formatCount, formatExpiry, formatList, formatNumber } from "./format.js";
 import { UnresponsiveLink } from "./holders.js";
 import { batch, html, signal } from "./library.js";
 import { updateView, view } from "./router.js";
 import { currentSearch } from "./search.js";
 import { SeatBar, Sparkline } from "./seat-bar.js";
-import { canGrant, feature, featuresLoaded, freeSeats, offlineSeats, seatsShort } from "./state.js";
+import { canGrant, feature, featuresLoaded, freeSeats, offlineSeats, rowOf, seatsShort } from "./state.js";
 import { countNonCompeting } from "./wait-reasons.js";
 
 const INITIAL_ROWS = 60;
@@ -36,7 +36,7 @@ addEventListener("hashchange", () => {
 /** The expanded features: those that the user selected, or by default the first one if it is full. */
 function expandedFeatures() {
   const chosen = view.value.feature;
-  if (chosen !== undefined) return [...alsoExpanded.value, chosen];
+  if (chosen !== undefined) return [...alsoExpanded.value, rowOf(chosen)];
   if (!sortedFeatures.value.length || narrow.matches) return [];
   const first = feature(sortedFeatures.value[0]).value;
   return first.deployed && !freeSeats(first) ? [first.feature] : [];
@@ -60,7 +60,8 @@ function moveFocus(from, direction) {
 }
 
 export function FeatureList() {
-  const { feature: chosen, find, show, sort = "" } = view.value;
+  const { find, show, sort = "" } = view.value;
+  const chosen = rowOf(view.value.feature);
   if (!featuresLoaded.value) return null;
   const open = expandedFeatures();
   const result = matchingFeatures.value;
@@ -103,6 +104,12 @@ export function FeatureList() {
 const breakable = (name) =>
   name.length > LONG_NAME ? name.split(/(?<=[._])/).map((part) => [part, html`<wbr />`]) : name;
 
+/** The line below a feature's name: the products that it pays for, or else its versions. */
+function subtitle({ products = [], version }) {
+  if (products.length) return `pays for ${formatList(products.map((product) => product.name))}`;
+  return version ? `up to version ${version}` : "any version";
+}
+
 function FeatureRow({ name, open }) {
   const seats = feature(name).value;
   const free = freeSeats(seats);
@@ -127,7 +134,7 @@ function FeatureRow({ name, open }) {
             ${breakable(name)}
           </span>
         </h2>
-        <small class="soft">${seats.version ? `up to version ${seats.version}` : "any version"}</small>
+        <small class="soft">${subtitle(seats)}</small>
       </div>
       <${SeatBar} seats=${seats} />
       <div class=${canGrant.value && (free || seats.reserved) ? "free" : "free none"}>
@@ -151,11 +158,13 @@ function StatusNotes({ seats }) {
   const queued = seats.pool_waiting ?? 0;
   const denied = countDenials(deniedLastHour.value.get(seats.feature));
   const days = seats.expires_in_days;
+  const expired = (seats.products ?? []).filter(({ status }) => status === "expired").map(({ name }) => name);
   return html`<ul class="notes">
     ${more > 0 && html`<li class="wait">${formatCount(more, "seat")} short</li>`}
     ${queued > 0 && (queued !== more || countNonCompeting(seats) > 0) && html`<li class="soft">${queued} in the queue</li>`}
     ${denied > 0 && html`<li class="bad" title="Requests denied in the last hour, including retries">${denied} denied</li>`}
     ${seats.status !== "valid" && html`<li class="bad">${seats.status.replaceAll("_", " ")}</li>`}
+    ${expired.length > 0 && html`<li class="bad">${formatList(expired)} expired</li>`}
     ${
       expiresSoon(seats) &&
       html`<li class=${days < 14 ? "bad" : "wait"}>expires ${formatExpiry(seats.expires)}</li>`

@@ -4,7 +4,7 @@ import { countDenials, deniedToday } from "./denials.js";
 import { computed, effect, signal } from "./library.js";
 import { view } from "./router.js";
 import { currentSearch } from "./search.js";
-import { features, freeSeats, offlineSeats, seatsShort, usedSeats } from "./state.js";
+import { features, featuresPayingFor, freeSeats, offlineSeats, productNames, seatsShort, usedSeats } from "./state.js";
 
 const RESORT_INTERVAL_MS = 10_000;
 const SOON_DAYS = 60;
@@ -66,12 +66,14 @@ effect(() => {
   sortedFeatures.value = result.map((seats) => seats.feature);
 });
 
-/** The names of the features that match the filter and the search, in display order. */
+/** The names of the features that match the filter and the search, or pay for a product that does, in display order. */
 export const matchingFeatures = computed(() => {
   const { words, field, is } = currentSearch.value;
   const tests = [view.value.show, ...is].filter((name) => name && FILTERS.has(name));
   if (!words && !tests.length && (field || is.length)) return [];
-  const named = sortedFeatures.value.filter((name) => name.toLowerCase().includes(words.toLowerCase()));
+  const matches = (name) => name.toLowerCase().includes(words.toLowerCase());
+  const paying = new Set(productNames.value.filter(matches).flatMap(featuresPayingFor));
+  const named = sortedFeatures.value.filter((name) => matches(name) || paying.has(name));
   if (!tests.length) return named;
   const passed = features.value.filter((seats) => tests.every((name) => lookUp(FILTERS, name)(seats)));
   const names = new Set(passed.map((seats) => seats.feature));

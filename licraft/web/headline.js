@@ -85,7 +85,9 @@ function featureHeadline() {
   if (waited.length) {
     const seats = features.value.reduce((sum, item) => sum + seatsShort(item), 0);
     const rest = `Waiting requests need ${formatCount(seats, "more seat")}.`;
-    const state = features.value.filter(seatsShort).every(isFull) ? "full" : "short of seats";
+    // Units are often left over that are too few for a product.
+    const isExhausted = (item) => isFull(item) && !(item.products && freeSeats(item));
+    const state = features.value.filter(seatsShort).every(isExhausted) ? "full" : "short of seats";
     return { bad: statement(waited, `is ${state}`, `are ${state}`), rest, waited };
   }
   const ended = named((seats) => seats.status !== "valid");

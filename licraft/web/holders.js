@@ -2,9 +2,10 @@
 
 import { apiRequest, canChange, canSeeNames } from "./api.js";
 import { isLingering } from "./client-name.js";
-import { formatCount, formatDuration, formatNumber, formatTime, totalSeats } from "./format.js";
+import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
 import { html, useMemo, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
+import { formatTotalUnits, formatUnits, isAbout, requested, totalRequested } from "./products.js";
 import { openReleaseRequestDialog } from "./release-requests.js";
 import { confirmRevoke, confirmRevokeAll } from "./revoke.js";
 import { updateView, view, viewUrl } from "./router.js";
@@ -38,7 +39,7 @@ export function useHolders(feature, search, { silent = false, field = "" } = {})
     ...(silent && canSeeNames() && { silent: overdueAfterSeconds() }),
   });
   const [long, setLong] = useState(false);
-  const isRelevant = (event) => !long && "count" in event && (!feature || event.feature === feature);
+  const isRelevant = (event) => !long && "count" in requested(event) && (!feature || isAbout(event, feature));
   const resource = useResource((!search || canSeeNames()) && `v1/authorizations?${query}`, isRelevant, {
     debounce: Boolean(search),
     cacheKey,
@@ -87,7 +88,7 @@ function RevokeHostButtons({ rows }) {
   if (!canChange() || hosts.length > MAX_HOST_BUTTONS) return null;
   return hosts.map(
     ([host, own]) => html`<p key=${host}>
-      <b>${host}</b> holds ${formatCount(totalSeats(own), "seat")} in this list.${" "}
+      <b>${host}</b> holds ${formatCount(totalRequested(own), "seat")} in this list.${" "}
       <button onClick=${() => confirmRevokeAll("host", host)} aria-label=${`Revoke all seats of ${host}`}>Revoke all</button>
     </p>`,
   );
@@ -104,12 +105,16 @@ export function Holders({ resource, label, emptyText, feature = "", onlySilent =
     [result, onlySilent],
   );
   // Memoize the columns so that the rows are not rendered again when other parts of the page change.
-  const all = useMemo(() => columns(result?.as_of, !feature), [result, feature, canSeeNames(), canChange()]);
+  const all = useMemo(
+    () => columns(result?.as_of, !feature, result?.authorizations.some((item) => item.product)),
+    [result, feature, canSeeNames(), canChange()],
+  );
   const loadStatus = html`<${LoadStatus} resource=${resource} what="the holders" />`;
   if (!result) return loadStatus;
   const old = html`${loadStatus}<${StaleServerWarnings} asOf=${result.as_of} />`;
   if (!rows.length) return html`${emptyText && html`<p class="nothing">${emptyText}</p>`}${old}`;
-  const total = `${formatCount(rows.length, "checkout")} with ${formatCount(totalSeats(rows), "seat")}`;
+  const paid = formatTotalUnits(rows);
+  const total = `${formatCount(rows.length, "checkout")} with ${formatCount(totalRequested(rows), "seat")}${paid && ` (${paid})`}`;
   const first = `Showing the first ${formatNumber(result.authorizations.length)}`;
   return html`${byMachine && html`<${RevokeHostButtons} rows=${rows} />`}<${Table}
       label=${label}
@@ -127,7 +132,7 @@ export function Holders({ resource, label, emptyText, feature = "", onlySilent =
     ${old}`;
 }
 
-function columns(asOf, withFeature) {
+function columns(asOf, withFeature, withProducts) {
   const text = (title, field, kind = "") => ({
     title,
     kind: `text ${field} ${kind}`,
@@ -140,11 +145,12 @@ function columns(asOf, withFeature) {
   const all = [
     canSeeNames() && text("User", "user"),
     canSeeNames() && { ...text("Host", "host"), sortKey: "machine" },
-    withFeature && {
-      title: "Feature",
+    (withFeature || withProducts) && {
+      title: withFeature ? "Feature" : "Product",
+      sortKey: "feature",
       kind: "text of",
-      value: (item) => item.feature,
-      cell: ({ feature }) => html`<a href=${viewUrl({ feature })} title=${feature}>${feature}</a>`,
+      value: (item) => requested(item).feature,
+      cell: (item) => html`<${FeatureLink} feature=${requested(item).feature} />`,
     },
     canSeeNames() && { ...text("Application", "app", "wide"), sortKey: "program" },
     {
@@ -161,7 +167,13 @@ function columns(asOf, withFeature) {
       value: (item) => Date.parse(item.last_heartbeat),
       cell: (item) => html`<span class="soft">${formatTime(item.last_heartbeat)}</span>`,
     },
-    { title: "Seats", kind: "number seats", value: (item) => item.count, cell: (item) => item.count },
+    { title: "Seats", kind: "number seats", value: (item) => requested(item).count, cell: (item) => requested(item).count },
+    withProducts && {
+      title: "Paid",
+      kind: "number paid",
+      value: (item) => (item.product ? item.count : -1),
+      cell: (item) => item.product && html`<span title=${formatUnits(item)}>${formatUnits(item)}</span>`,
+    },
     canSeeNames() && {
       title: "Actions",
       kind: "number does",
@@ -170,6 +182,8 @@ function columns(asOf, withFeature) {
   ];
   return all.filter(Boolean);
 }
+
+export const FeatureLink = ({ feature }) => html`<a href=${viewUrl({ feature })} title=${feature}>${feature}</a>`;
 
 /** A user or host name that links to its search results. */
 function NameLink({ name, bold }) {

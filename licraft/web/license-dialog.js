@@ -6,7 +6,8 @@ import { dropDraft, useDraft, usePreview } from "./draft.js";
 import { formatCount, formatDate, formatDatesIn, formatList } from "./format.js";
 import { html } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
-import { feature, usedSeats } from "./state.js";
+import { describeCode, formatPrice, priceTerms } from "./products.js";
+import { feature, pricesOf, usedSeats } from "./state.js";
 
 const MAX_LINES = 50;
 const CODE = /LIC1\.([A-Za-z0-9_-]+)\.[A-Za-z0-9_-]{86}/g;
@@ -16,7 +17,10 @@ function decodeCode([code, payload]) {
   const bytes = Uint8Array.from(atob(payload.replaceAll("-", "+").replaceAll("_", "/")), (char) =>
     char.charCodeAt(0),
   );
-  return { ...JSON.parse(new TextDecoder().decode(bytes)), code };
+  const fields = JSON.parse(new TextDecoder().decode(bytes));
+  // A price code gets the fields that it has in `GET /v1/license`.
+  const terms = fields.paid_with && { price: String(fields.price), cap: fields.count, level: fields.level?.split(",") };
+  return { ...fields, ...terms, code };
 }
 
 /**
@@ -61,10 +65,11 @@ function LicenseDialog() {
   const onConfirm = async () => {
     if (sequence !== null) await apiRequest("v1/license", { method: "PUT", body: text, timeoutMs: 30_000 });
     else
-      for (const { code } of more)
+      // The pool refuses a price code until it has the feature that pays.
+      for (const { code } of more.toSorted((a, b) => Boolean(a.paid_with) - Boolean(b.paid_with)))
         await apiRequest("v1/license/codes", { method: "POST", body: { code } });
     dropDraft("license");
-    const added = formatList(more.map((code) => `${formatCount(code.count, "seat")} of ${code.feature}${code.starts ? ` from ${formatDate(code.starts)}` : ""}`));
+    const added = formatList(more.map((code) => `${describeCode(code)}${code.starts ? ` from ${formatDate(code.starts)}` : ""}`));
     return {
       message: sequence === null ? `Added ${added}.` : `License file ${sequence} is installed.`,
     };
@@ -101,7 +106,7 @@ function LicenseDialog() {
       }
       ${!more.length && !removed.length && html`<p class="soft">The installed file has the same codes.</p>`}
       ${
-        more.some((code) => code.version) &&
+        more.some((code) => code.version && !code.paid_with) &&
         html`<p class="soft">A code for a newer version replaces the codes for older versions.</p>`
       }
     </div>`
@@ -109,15 +114,25 @@ function LicenseDialog() {
   <//>`;
 }
 
+/** The seats that are in use under a code's feature, or for a price code, at its price. */
+function seatsInUse({ feature: name, paid_with: paidWith }) {
+  if (paidWith) return pricesOf(name).find((price) => price.paid_with === paidWith)?.in_use ?? 0;
+  const seats = feature(name).value;
+  return seats ? usedSeats(seats) : 0;
+}
+
 function CodeChange({ code, sign }) {
-  const seats = sign === "−" && feature(code.feature).value;
+  const inUse = sign === "−" ? seatsInUse(code) : 0;
+  const what = code.paid_with
+    ? html`<b>${code.feature}</b> at ${[formatPrice(code), ...priceTerms(code)].join(", ")}`
+    : html`${formatCount(code.count, "seat")} of <b>${code.feature}</b>`;
   return html`<li class=${sign === "+" ? "plus" : "minus"}>
     <b aria-hidden="true">${sign}</b>
     <span>
-      ${sign === "−" && "Removed: "}${formatCount(code.count, "seat")} of <b>${code.feature}</b>${code.version && `, up to version ${code.version}`}
+      ${sign === "−" && "Removed: "}${what}${code.version && `, up to version ${code.version}`}
       ${code.starts && `, from ${formatDate(code.starts)}`}
       ${code.expires ? `, until ${formatDate(code.expires)}` : ", no expiration"}${code.pool && `, for the pool ${code.pool}`}
-      ${seats && usedSeats(seats) > 0 && html` <b>(${usedSeats(seats)} in use now)</b>`}
+      ${inUse > 0 && html` <b>(${inUse} in use now)</b>`}
     </span>
   </li>`;
 }

@@ -8,6 +8,7 @@ import { formatCount, formatDatesIn, formatNumber, formatQuotesIn, formatTime } 
 import { isReachable } from "./headline.js";
 import { html } from "./library.js";
 import { openLicenseDialog } from "./license-dialog.js";
+import { requested, unitsSuffix } from "./products.js";
 import { view, viewUrl } from "./router.js";
 import { canGrant, features, pool } from "./state.js";
 import { checkoutsHidden, events, live, streamLimitReached } from "./stream.js";
@@ -127,6 +128,7 @@ const EVENT_VERBS = {
   returned: "checked in",
   expired: "stopped sending heartbeats and lost",
   revoked: "lost",
+  repriced: "now holds",
   waiting: "is waiting for",
   denied: "was denied",
 };
@@ -139,7 +141,7 @@ function EventText({ event }) {
   if (event.kind === "missed") return `${formatCount(event.count, "event is", "events are")} missing here`;
   if (event.kind === "offline" && !event.text) return html`The offline seats of <b>${event.feature}</b> have changed`;
   if (!verb || !event.feature) return html`<bdi>${formatQuotesIn(formatDatesIn(eventText(event)))}</bdi>`;
-  const what = `${verb} ${formatCount(event.count, "seat")} of`;
+  const what = `${verb} ${formatCount(requested(event).count, "seat")} of`;
   const revoked = event.kind === "revoked" && !REVOCATION_VERBS[event.reason];
-  return html`<${ClientName} client=${event.client} /> ${what} <b>${event.feature}</b>${revoked && " (revoked)"}${event.kind === "waiting" && queuePositionText(event)}`;
+  return html`<${ClientName} client=${event.client} /> ${what} <b>${requested(event).feature}</b>${unitsSuffix(event)}${revoked && " (revoked)"}${event.kind === "waiting" && queuePositionText(event)}`;
 }

@@ -4,9 +4,10 @@ import { confirmEndBooking, confirmWriteOff } from "./admin-actions.js";
 import { canChange, canSeeNames } from "./api.js";
 import { Cards } from "./cards.js";
 import { ClientName } from "./client-name.js";
-import { formatCount, formatTime } from "./format.js";
+import { formatTime } from "./format.js";
 import { html } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
+import { describeSeats } from "./products.js";
 
 const POLL_MS = 15_000;
 
@@ -18,7 +19,7 @@ export const useBookings = () => useResource(canSeeNames() && "v1/bookings", isR
 /** List the offline checkouts that pass `test`. */
 export function OfflineSeats({ resource, test, withFeature = false }) {
   const card = (seats) => html`<div>
-      <${ClientName} client=${seats.client} /> has ${formatCount(seats.count, "seat")}${withFeature && ` of ${seats.feature}`} until${" "}
+      <${ClientName} client=${seats.client} /> has ${describeSeats(seats, withFeature)} until${" "}
       ${formatTime(seats.until)}
       ${seats.written_off > 0 && html`<p class="wait">Written off: counted as free, but may still be in use.</p>`}
     </div>
@@ -36,10 +37,16 @@ export function OfflineSeats({ resource, test, withFeature = false }) {
     <${LoadStatus} resource=${resource} what="the offline seats" quiet />`;
 }
 
+/** Convert one feature of a booking to the form of a checkout: its units, labeled with the product. */
+export const bookedSeats = ({ name, count, used, paid, units_used: unitsUsed }) =>
+  paid
+    ? { ...paid, used, idle: paid.count - unitsUsed, product: { feature: name, count } }
+    : { feature: name, count, used, idle: count - used };
+
 /** List the bookings that pass `test`. A booking appears, and is tested, once for each of its features. */
 export function Bookings({ resource, test, withFeature = false }) {
   const all = (resource.result?.bookings ?? []).flatMap((booking) =>
-    booking.features.map((part) => ({ ...booking, ...part, feature: part.name })),
+    booking.features.map((part) => ({ ...booking, ...bookedSeats(part) })),
   );
   const card = (booking) => html`<div>
       Job <b>${booking.id}</b>${booking.client.user && ` (${booking.client.user})`}:${" "}
@@ -57,7 +64,7 @@ export function Bookings({ resource, test, withFeature = false }) {
 
 /** Describe how much of a booking is in use, or when it starts. */
 function bookingStatus(booking, withFeature) {
-  const seats = formatCount(booking.count, "seat") + (withFeature ? ` of ${booking.feature}` : "");
+  const seats = describeSeats(booking, withFeature);
   if (booking.state === "planned") return `${seats} from ${formatTime(booking.from)}`;
   if (booking.state === "waiting") return `waiting for ${seats}`;
   return `using ${booking.used} of ${seats} until ${formatTime(booking.until)}`;

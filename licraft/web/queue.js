@@ -1,13 +1,14 @@
 // A feature's queue of waiting requests, in the order in which they will be served.
 
 import { confirmMoveToFront } from "./admin-actions.js";
-import { canChange, canSeeNames } from "./api.js";
+import { apiRequest, canChange, canSeeNames } from "./api.js";
 import { Cards } from "./cards.js";
 import { ClientName } from "./client-name.js";
 import { secondsSince } from "./clock.js";
-import { formatCount, formatDuration, formatList, totalSeats } from "./format.js";
+import { formatDuration, formatList, formatQuotesIn, totalSeats } from "./format.js";
 import { html } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
+import { describeSeats } from "./products.js";
 import { useWaitEstimate } from "./wait-estimate.js";
 import { competesForSeats, waitReason } from "./wait-reasons.js";
 
@@ -20,8 +21,15 @@ export const useQueue = (feature) =>
   useResource(
     `v1/queue?${new URLSearchParams(feature ? { feature } : {})}`,
     ({ kind }) => KINDS.includes(kind),
-    { intervalMs: POLL_MS },
+    { intervalMs: POLL_MS, ...(feature && { load: (path) => loadOwnQueue(path, feature) }) },
   );
+
+/** Load a feature's queue, without the places that requests for it have in the queues for units. */
+async function loadOwnQueue(path, feature) {
+  const queue = await apiRequest(path);
+  const waiting = queue.waiting.filter((item) => item.feature === feature);
+  return { ...queue, waiting, total: queue.total - queue.waiting.length + waiting.length };
+}
 
 /** The seats that requests compete for, up to and including a queue position. */
 export const seatsUpTo = ({ waiting }, place) =>
@@ -29,8 +37,9 @@ export const seatsUpTo = ({ waiting }, place) =>
 
 export function FeatureQueue({ name }) {
   const resource = useQueue(name);
-  const { total, silent = [] } = resource.result ?? {};
+  const { total, silent = [], deadlocks = [] } = resource.result ?? {};
   return html`${total > 0 && html`<${Queue} name=${name} queue=${resource.result} />`}
+    ${deadlocks.map((text) => html`<p class="bad small"><bdi>${formatQuotesIn(text)}</bdi></p>`)}
     ${silent.length > 0 && html`<p class="wait small">Could not load the queue from ${formatList(silent)}.</p>`}
     <${LoadStatus} resource=${resource} what="the queue" quiet />`;
 }
@@ -50,7 +59,7 @@ function Queue({ name, queue }) {
 /** List waiting requests. `left` renders a request's estimated remaining wait. */
 export function WaitingRequests({ all, total, left, withFeature = false }) {
   const card = (item) => html`<div>
-      ${item.place}. <${ClientName} client=${item.client} /> needs ${formatCount(item.count, "seat")}${withFeature && ` of ${item.feature}`},${" "}
+      ${item.place}. <${ClientName} client=${item.client} /> needs ${describeSeats(item, withFeature)},${" "}
       waiting ${formatDuration(secondsSince(item.since))} (${waitReason(item)})${left?.(item)}
     </div>
     ${

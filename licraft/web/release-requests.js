@@ -7,6 +7,7 @@ import { ChangeForm, openDialog } from "./dialog.js";
 import { formatTime } from "./format.js";
 import { html } from "./library.js";
 import { useResource } from "./polling.js";
+import { requested } from "./products.js";
 import { feature as named, seatsShort } from "./state.js";
 
 const POLL_MS = 30_000;
@@ -25,7 +26,7 @@ export const ReleaseRequests = ({ title, all }) =>
     kind="asks"
     all=${all}
     card=${(item) => html`<div>
-      <b>${item.by}</b> asked <${ClientName} client=${item.client} /> to release a seat of <b>${item.feature}</b> at${" "}
+      <b>${item.by}</b> asked <${ClientName} client=${item.client} /> to release a seat of <b>${requested(item).feature}</b> at${" "}
       ${formatTime(item.time)}${item.note && html`<p>“<bdi>${item.note}</bdi>”</p>`}
     </div>`}
   />`;
@@ -34,7 +35,9 @@ export const ReleaseRequests = ({ title, all }) =>
 let likelyRequester = "";
 export const setLikelyRequester = (user = "") => (likelyRequester = user);
 
-export function openReleaseRequestDialog({ id, client, feature }) {
+export function openReleaseRequestDialog(checkout) {
+  const { id, client } = checkout;
+  const { feature } = requested(checkout);
   const who = client.user || "the holder";
   const onConfirm = async ({ by, note }) => {
     const body = { checkout: id, by: by.value.trim(), note: note.value.trim() };
@@ -47,7 +50,7 @@ export function openReleaseRequestDialog({ id, client, feature }) {
       <label>Your name<input name="by" maxlength="64" required defaultValue=${myName() || likelyRequester} autofocus /></label>
       <label>Message (optional)<input name="note" maxlength="200" placeholder="I only need it until 11:00" /></label>
       <p class="soft">The request appears in this web UI, and in ${client.app || "the holder's application"} if that supports it.</p>
-      ${seatsShort(named(feature).value) > 0 && html`<p class="wait">A released seat goes to the first request in the queue.</p>`}
+      ${seatsShort(named(checkout.feature).value) > 0 && html`<p class="wait">A released seat goes to the first request in the queue.</p>`}
     <//>`,
   );
 }

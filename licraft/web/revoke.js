@@ -2,9 +2,10 @@
 
 import { ApiError, apiRequest } from "./api.js";
 import { ChangeForm, openDialog } from "./dialog.js";
-import { formatCount, formatList, totalSeats } from "./format.js";
+import { formatCount, formatList } from "./format.js";
 import { html, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
+import { describeSeats, formatTotalUnits, requested, totalRequested } from "./products.js";
 import { competesForSeats } from "./wait-reasons.js";
 
 /** Revoke a checkout. Returns false if it had already ended. */
@@ -18,18 +19,22 @@ async function revoke(id) {
   }
 }
 
-/** Format seat counts per feature, such as `3 of cad and 2 of sim`. */
+/** Format seat counts per feature, such as `3 of cad and 2 of sim (50 units)`. */
 export const formatSeatsByFeature = (all) =>
   formatList(
-    [...Map.groupBy(all, (item) => item.feature)].map(
-      ([name, some]) => `${totalSeats(some)} of ${name}`,
-    ),
+    [...Map.groupBy(all, (item) => requested(item).feature)].map(([name, some]) => {
+      const paid = formatTotalUnits(some);
+      return `${totalRequested(some)} of ${name}${paid && ` (${paid})`}`;
+    }),
     5,
   );
 
-export function confirmRevoke({ id, client, feature, count: seats }) {
+export function confirmRevoke(checkout) {
+  const { id, client, feature, count: seats } = checkout;
   const who = client.user || "an unnamed user";
-  const what = `${formatCount(seats, "seat")} of ${feature}`;
+  const what = describeSeats(checkout);
+  // The other checkouts of a leveled group may still need the units.
+  const freed = checkout.product ? "any units that this frees" : `the ${seats > 1 ? "seats" : "seat"}`;
   const onConfirm = async () => {
     const queue = await apiRequest(`v1/queue?${new URLSearchParams({ feature })}`);
     if (!(await revoke(id))) return { message: `The checkout of ${who} had already ended.` };
@@ -40,7 +45,7 @@ export function confirmRevoke({ id, client, feature, count: seats }) {
     () => html`<${ChangeForm} title=${`Revoke ${what} from ${who}?`} submitLabel="Revoke" dangerous onConfirm=${onConfirm}>
       <p>
         ${client.app || "The application"}${client.host && ` on ${client.host}`} is notified at its next heartbeat
-        and may exit without saving. Waiting requests get the ${seats > 1 ? "seats" : "seat"} immediately.
+        and may exit without saving. Waiting requests get ${freed} immediately.
       </p>
     <//>`,
   );
@@ -66,10 +71,10 @@ function RevokeAllDialog({ field, name }) {
     }
     if (!revoked.length) return { message: `The checkouts of ${name} had already ended.` };
     return {
-      message: `Revoked ${formatCount(totalSeats(revoked), "seat")} from ${name}: ${formatSeatsByFeature(revoked)}.`,
+      message: `Revoked ${formatCount(totalRequested(revoked), "seat")} from ${name}: ${formatSeatsByFeature(revoked)}.`,
     };
   };
-  const submitLabel = all.length > 0 && `Revoke ${formatCount(totalSeats(all), "seat")}`;
+  const submitLabel = all.length > 0 && `Revoke ${formatCount(totalRequested(all), "seat")}`;
   return html`<${ChangeForm} title=${`Revoke all seats of ${name}?`} submitLabel=${submitLabel} dangerous onConfirm=${onConfirm}>
     <${LoadStatus} resource=${resource} what="the seats" />
     ${resource.result && !submitLabel && html`<p>${name} no longer holds any seats.</p>`}

@@ -1,5 +1,5 @@
-// Search results for users, hosts, jobs, servers and policy rules. Features are matched in the feature
-// list.
+// Search results for users, hosts, products, jobs, servers and policy rules. Features are matched in the
+// feature list.
 
 import { canSeeNames } from "./api.js";
 import { Cards } from "./cards.js";
@@ -12,6 +12,7 @@ import { ServerList } from "./overview-panels.js";
 import { usePolicy } from "./policy.js";
 import { LoadStatus } from "./polling.js";
 import { Bookings, OfflineSeats, useBookings, useOffline } from "./pool-held-seats.js";
+import { MatchingProducts } from "./price-list.js";
 import { useQueue, WaitingRequests } from "./queue.js";
 import { ReleaseRequests, useReleaseRequests } from "./release-requests.js";
 import { viewUrl } from "./router.js";
@@ -67,10 +68,11 @@ export function SearchResults({ search, field }) {
       )}
       ${!canSeeNames() && !other && html`<p>No feature or server matches “${search}”. This pool hides all user and host names from guests. Sign in to search for them.</p>`}
     </div>
+    ${!field && html`<${MatchingProducts} search=${search} />`}
     <${ReleaseRequests} title="Release requests" all=${asks} />
     <${WaitingRequests} all=${known.waits} withFeature />
     <${LoadStatus} resource=${queue} what="the queue" quiet />
-    <${DenialList} all=${known.denied} withFeature />
+    <${DenialList} all=${known.denied} />
     <${OfflineSeats} resource=${offline} test=${fits} withFeature />
     <${Bookings} resource=${bookings} test=${(item) => fits(item) || has(item.id)} withFeature />
     ${known.holds.length > 0 && html`<h3>${field ? `Checkouts of ${search}` : `Checkouts whose user, host or application matches “${search}”`}</h3>`}

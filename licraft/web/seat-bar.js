@@ -2,7 +2,7 @@
 
 import { formatNumber, formatTime } from "./format.js";
 import { html } from "./library.js";
-import { offlineSeats, usageHistory, usedSeats } from "./state.js";
+import { leveledUnits, offlineSeats, usageHistory, usedSeats } from "./state.js";
 
 const MAX_LABELED_SERVERS = 4;
 
@@ -17,9 +17,10 @@ export function SeatBar({ seats }) {
   );
   if (seats.free) parts.push(`${seats.free} in the free pool`);
   if (seats.reserved) parts.push(`${seats.reserved} reserved and idle`);
+  if (leveledUnits(seats)) parts.push(`${leveledUnits(seats)} in use by leveled products`);
   if (offlineSeats(seats)) parts.push(`${offlineSeats(seats)} offline`);
   if (seats.booked) parts.push(`${seats.booked} booked and idle`);
-  const idle = seats.deployed - seats.commuters - seats.in_use;
+  const idle = seats.deployed - usedSeats(seats) - seats.booked;
   const reserved = (100 * seats.reserved) / Math.max(1, idle);
   const named = servers.length <= MAX_LABELED_SERVERS;
   const label = parts.join(", ") || "no seats";
@@ -40,13 +41,8 @@ export function SeatBar({ seats }) {
       ${named && html`<small>free pool ${seats.free}</small>`}
     </span>`
     }
-    ${
-      offlineSeats(seats) > 0 &&
-      html`<span key="/offline" style=${{ flexGrow: offlineSeats(seats) }}>
-      <i><s style=${{ width: "100%" }} /></i>
-      ${named && html`<small>offline ${offlineSeats(seats)}</small>`}
-    </span>`
-    }
+    <${UsedSegment} key="/leveled" label="leveled" count=${leveledUnits(seats)} named=${named} />
+    <${UsedSegment} key="/offline" label="offline" count=${offlineSeats(seats)} named=${named} />
     ${
       seats.booked > 0 &&
       html`<span key="/booked" style=${{ flexGrow: seats.booked }}>
@@ -56,6 +52,14 @@ export function SeatBar({ seats }) {
     }
   </div>`;
 }
+
+/** A segment for seats that are in use and belong to no server. */
+const UsedSegment = ({ label, count, named }) =>
+  count > 0 &&
+  html`<span style=${{ flexGrow: count }}>
+    <i><s style=${{ width: "100%" }} /></i>
+    ${named && html`<small>${label} ${count}</small>`}
+  </span>`;
 
 /** The hatched part of a segment: idle seats that are reserved or booked. */
 const ReservedPart = ({ percent }) => percent > 0 && html`<u style=${{ width: `${percent}%` }} />`;

@@ -2,9 +2,9 @@
 
 import { apiRequest, canChange, canSeeLicenseAndPolicy, myName, READER, role, setName } from "./api.js";
 import { ChangeForm, openDialog } from "./dialog.js";
-import { formatCount } from "./format.js";
 import { html } from "./library.js";
 import { useResource } from "./polling.js";
+import { describeSeats } from "./products.js";
 
 const MAX_CHECKOUTS = 5;
 
@@ -25,8 +25,7 @@ export function ReleasableSeats({ user }) {
   );
 }
 
-const describeCheckout = ({ count: seats, feature, client }) =>
-  `${formatCount(seats, "seat")} of ${feature}${client.host && ` on ${client.host}`}`;
+const describeCheckout = (item) => `${describeSeats(item)}${item.client.host && ` on ${item.client.host}`}`;
 
 function confirmRelease(item) {
   const onConfirm = async ({ user }) => {

@@ -54,6 +54,28 @@ export function feature(name) {
 
 export const features = computed(() => featureNames.value.map((name) => feature(name).value));
 
+/** Each product's name with the names of the features that pay for it, in the order of preference. */
+const payingFeatures = signal([]);
+const payingByProduct = computed(() => new Map(payingFeatures.value));
+export const productNames = computed(() => [...payingByProduct.value.keys()]);
+const listedFeatures = computed(() => new Set(featureNames.value));
+
+/** The names of the features that pay for a product. Empty for any other name. */
+export const featuresPayingFor = (name) => payingByProduct.value.get(name) ?? [];
+
+/** The prices of a product, in the order of preference. */
+export const pricesOf = (name) =>
+  featuresPayingFor(name).flatMap((paidWith) => feature(paidWith).value.products.filter((product) => product.name === name));
+
+/** The row of the feature list that shows a name. A product without seats of its own has no row. */
+export const rowOf = (name) => (listedFeatures.value.has(name) ? name : (featuresPayingFor(name)[0] ?? name));
+
+function indexProducts() {
+  const all = featureNames.peek().flatMap((name) => feature(name).peek().products ?? []);
+  const byProduct = Map.groupBy(all.toSorted((a, b) => a.order - b.order), (product) => product.name);
+  setIfChanged(payingFeatures, [...byProduct].map(([name, prices]) => [name, prices.map((price) => price.paid_with)]));
+}
+
 /** Whether all servers report their number of waiting requests. Earlier releases do not. */
 const hasWaitingCounts = (seats) => Number.isInteger(seats.pool_waiting);
 
@@ -92,8 +114,11 @@ async function loadQueue() {
 
 const isQueueTooLong = () => features.peek().reduce((sum, seats) => sum + estimatedShortfall(seats), 0) > MAX_POLLED_QUEUE;
 
+/** The number of units that the pool holds for leveled checkouts. Both `in_use` and `commuters` include them. */
+export const leveledUnits = (seats) => seats.leveled ?? 0;
+
 /** The number of seats checked out for offline use. */
-export const offlineSeats = (seats) => seats.commuters - seats.booked;
+export const offlineSeats = (seats) => seats.commuters - seats.booked - leveledUnits(seats);
 
 /** The number of seats in use, online and offline. */
 export const usedSeats = (seats) => seats.in_use + offlineSeats(seats);
@@ -101,7 +126,7 @@ export const usedSeats = (seats) => seats.in_use + offlineSeats(seats);
 /** The number of seats available to anyone now: not in use, booked or reserved. */
 export const freeSeats = (seats) =>
   seats.status === "valid"
-    ? Math.max(0, seats.deployed - seats.in_use - seats.commuters - seats.reserved)
+    ? Math.max(0, seats.deployed - usedSeats(seats) - seats.booked - seats.reserved)
     : 0;
 
 /** Whether the connected server can grant seats, which requires a quorum. */
@@ -160,6 +185,7 @@ async function loadFeatureChanges() {
       setIfChanged(feature(seats.feature), { ...seats, index: 0 });
     }
     setIfChanged(featureNames, [...all]);
+    indexProducts();
     featuresLoaded.value = true;
   });
   cursor = response.cursor;

@@ -4,15 +4,17 @@ import { canChange } from "./api.js";
 import { secondsSince } from "./clock.js";
 import { contactOf, LinkedText } from "./contact.js";
 import { reasonOf, reasonSentence } from "./denial-list.js";
-import { formatCount, formatDuration, formatList, formatTime, ordinal, totalSeats } from "./format.js";
+import { formatCount, formatDuration, formatList, formatTime, ordinal } from "./format.js";
+import { FeatureLink } from "./holders.js";
 import { html, useState } from "./library.js";
 import { LoadStatus, useResource } from "./polling.js";
+import { formatUnits, isAbout, requested, totalRequested } from "./products.js";
 import { seatsUpTo, useQueue } from "./queue.js";
 import { setLikelyRequester } from "./release-requests.js";
 import { confirmRevokeAll, formatSeatsByFeature } from "./revoke.js";
 import { viewUrl } from "./router.js";
 import { ReleasableSeats } from "./self-release.js";
-import { canGrant, featureNames } from "./state.js";
+import { canGrant, featureNames, featuresPayingFor, productNames } from "./state.js";
 import { useWaitEstimate } from "./wait-estimate.js";
 import { competesForSeats, seatPositionSuffix, waitReason } from "./wait-reasons.js";
 
@@ -32,33 +34,32 @@ export function UserSummary({ field, name, known, atLeast }) {
     known.offline.filter((item) => !item.written_off),
     known.booked,
   ].map(own);
-  const served = ({ feature, time }) =>
-    waits.some((item) => item.feature === feature) ||
-    holds.some((item) => item.feature === feature && Date.parse(item.granted_at) > Date.parse(time));
-  const latest = [...Map.groupBy(own(known.denied), (item) => item.feature).values()].map(
-    ([item]) => item,
-  );
+  const nameOf = (item) => requested(item).feature;
+  const served = (denial) =>
+    waits.some((item) => nameOf(item) === nameOf(denial)) ||
+    holds.some((item) => nameOf(item) === nameOf(denial) && Date.parse(item.granted_at) > Date.parse(denial.time));
+  const latest = [...Map.groupBy(own(known.denied), nameOf).values()].map(([item]) => item);
   const denied = latest.filter((item) => !served(item)).sort((a, b) => b.time.localeCompare(a.time));
   const who = html`<b>${name}</b>`;
   return html`<div class="person">
     ${waits.slice(0, MAX_ITEMS).map(
       (item) => html`<p key=${item.id + item.feature}>
-        ${who} is ${ordinal(item.place)} in the queue for <${FeatureLink} feature=${item.feature} /> (${waitReason(item)})${seatPositionSuffix(item)},
+        ${who} is ${ordinal(item.place)} in the queue for <${FeatureLink} feature=${item.feature} />${item.product && ` to run ${nameOf(item)}`} (${waitReason(item)})${seatPositionSuffix(item)},
         ${" "}and has waited <span aria-live="off">${formatDuration(secondsSince(item.since))}</span>.${" "}
         ${competesForSeats(item) && html`<${QueueWait} feature=${item.feature} place=${item.place} />`}${" "}
         <${ContactHint} feature=${item.feature} user=${item.client.user} full=${competesForSeats(item)} />
       </p>`,
     )}
     ${denied.slice(0, MAX_ITEMS).map(
-      (item) => html`<div key=${item.feature}>
-        <p>${who} was denied <${FeatureLink} feature=${item.feature} /> at ${formatTime(item.time)}: ${reasonOf(item)}.</p>
-        <${AvailabilityCheck} feature=${item.feature} client=${item.client} seats=${item.count} before=${reasonOf(item)} />
+      (item) => html`<div key=${nameOf(item)}>
+        <p>${who} was denied <${FeatureLink} feature=${nameOf(item)} /> at ${formatTime(item.time)}: ${reasonOf(item)}.</p>
+        <${AvailabilityCheck} feature=${nameOf(item)} client=${item.client} seats=${requested(item).count} before=${reasonOf(item)} />
       </div>`,
     )}
     ${
       holds.length > 0 &&
       html`<p>
-        ${who} has ${atLeast && "at least "}${formatCount(totalSeats(holds), "seat")}: ${formatSeatsByFeature(holds)}.${" "}
+        ${who} has ${atLeast && "at least "}${formatCount(totalRequested(holds), "seat")}: ${formatSeatsByFeature(holds)}.${" "}
         ${
           canChange() &&
           html`<button onClick=${() => confirmRevokeAll(field, name)} aria-label=${`Revoke all seats of ${name}`}>
@@ -68,7 +69,7 @@ export function UserSummary({ field, name, known, atLeast }) {
       </p>`
     }
     ${field === "user" && holds.length > 0 && html`<${ReleasableSeats} user=${name} />`}
-    ${offline.length > 0 && html`<p>${who} has ${formatCount(totalSeats(offline), "seat")} offline: ${formatSeatsByFeature(offline)}.</p>`}
+    ${offline.length > 0 && html`<p>${who} has ${formatCount(totalRequested(offline), "seat")} offline: ${formatSeatsByFeature(offline)}.</p>`}
     ${booked.length > 0 && html`<p>${who} has booked seats for job ${formatList(booked.map((item) => item.id))}.</p>`}
   </div>`;
 }
@@ -89,14 +90,12 @@ export function UnknownUser({ name, silent }) {
       Check whether ${name} can get a seat of
       <select value=${feature} onChange=${(event) => setFeature(event.target.value)}>
         <option value="">Select a feature…</option>
-        ${featureNames.value.toSorted().map((item) => html`<option value=${item}>${item}</option>`)}
+        ${[...new Set([...featureNames.value, ...productNames.value])].sort().map((item) => html`<option value=${item}>${item}</option>`)}
       </select>
     </label>
     ${feature && html`<${AvailabilityCheck} feature=${feature} client=${{ user: name }} seats=${1} />`}
   </div>`;
 }
-
-const FeatureLink = ({ feature }) => html`<a href=${viewUrl({ feature })}>${feature}</a>`;
 
 const REUSED = {
   shared: "The seat of a running application can be shared",
@@ -109,22 +108,22 @@ function AvailabilityCheck({ feature, client: { user, host, app }, seats, before
   const path = `v1/features/${encodeURIComponent(feature)}/check?${query}`;
   const resource = useResource(
     path,
-    (event) => event.feature === feature || event.kind === "administration",
+    (event) => isAbout(event, feature) || featuresPayingFor(feature).includes(event.feature) || event.kind === "administration",
   );
-  const { granted, reason, detail, summary, place, ahead, reuses, say = "" } = resource.result ?? {};
+  const { granted, reason, detail, summary, place, ahead, reuses, paid, say = "" } = resource.result ?? {};
   if (!resource.result || resource.error) {
     return html`<${LoadStatus} resource=${{ error: resource.error }} what="the current availability" /> <${ContactHint} feature=${feature} />`;
   }
   if (granted && canGrant.value)
-    return html`<p class="now">${REUSED[reuses] ?? "A seat is free now"}. You can start the application.</p>`;
-  const denial = detail ? { summary, text: detail } : { summary: "no seats are being granted" };
+    return html`<p class="now">${REUSED[reuses] ?? "A seat is free now"}${paid && `, for ${formatUnits(paid)}`}. You can start the application.</p>`;
+  const denial = detail ? { summary, text: detail, product: paid && { feature } } : { summary: "no seats are being granted" };
   const why = reasonOf(denial);
   const full = reason === "no_seats";
   return html`<p class="now">
     ${why === before ? "This still applies." : `${before ? `Now: ${why}` : `Not available. ${reasonSentence(denial)}`}.`}
     ${full && place > 0 && ` A new request would be ${ordinal(place)} in the queue${seatPositionSuffix({ place, ahead })}.`}
-    ${full && place > 0 && html` <${QueueWait} feature=${feature} place=${place - 1} more=${seats} />`}${" "}
-    ${!NAMES_CONTACT.test(say) && html`<${ContactHint} feature=${feature} user=${user} full=${full} />`}
+    ${full && place > 0 && html` <${QueueWait} feature=${paid?.feature ?? feature} place=${place - 1} more=${paid?.count ?? seats} />`}${" "}
+    ${!NAMES_CONTACT.test(say) && html`<${ContactHint} feature=${paid?.feature ?? feature} user=${user} full=${full} />`}
   </p>`;
 }
 

@@ -5,7 +5,7 @@ import { secondsSince } from "./clock.js";
 import { formatDuration } from "./format.js";
 import { overdueSeconds, useHolders } from "./holders.js";
 import { useMemo } from "./library.js";
-import { useBookings, useOffline } from "./pool-held-seats.js";
+import { bookedSeats, useBookings, useOffline } from "./pool-held-seats.js";
 import { feature, freeSeats, pool } from "./state.js";
 import { competesForSeats } from "./wait-reasons.js";
 
@@ -32,10 +32,13 @@ function expectedReleases(name, held, holders, offline, bookings) {
     due.push(end(item.count, -secondsSince(item.until), "offline seats are renewed"));
   }
   for (const { state, features, until } of bookings?.bookings ?? []) {
-    const part = state === "booked" && features.find((item) => item.name === name);
-    if (part) due.push(end(part.count - part.used, -secondsSince(until), "a booking is extended"));
+    if (state !== "booked") continue;
+    for (const part of features.map(bookedSeats).filter((item) => item.feature === name)) {
+      due.push(end(part.idle, -secondsSince(until), "a booking is extended"));
+    }
   }
   for (const item of holders?.authorizations ?? []) {
+    if (item.feature !== name) continue;
     const silent = overdueSeconds(item, holders.as_of);
     const since = secondsSince(item.granted_at);
     const longer = held.filter((seconds) => seconds > since);

@@ -1,0 +1,56 @@
+// Products and units. A product is a feature that is paid with the seats, or units, of a counted feature.
+// In a checkout, request or event of a product, `feature` and `count` are the units, and `product` is
+// what the application asked for.
+
+import { formatCount, formatList, formatNumber, totalSeats } from "./format.js";
+
+/** The feature and count that the application asked for. */
+export const requested = (item) => item.product ?? item;
+
+/** Whether `name` is an item's counted feature or its product. */
+export const isAbout = (item, name) => item.feature === name || item.product?.feature === name;
+
+/** Format an item's units: `25 units`. Events omit a count of 0. */
+export const formatUnits = ({ feature, count = 0 }) => `${formatNumber(count)} ${feature}`;
+
+/**
+ * Return a suffix such as ` (25 units)` for a product, and otherwise "". A request that is held up by a cap
+ * has a `reason` and a count of 0, which is not its price.
+ */
+export const unitsSuffix = (item) => (item.product && (item.count || !item.reason) ? ` (${formatUnits(item)})` : "");
+
+/** Format an item as `2 seats of cad` or `2 seats of sim (50 units)`. Only a product always has its name. */
+export function describeSeats(item, withFeature = true) {
+  const { feature, count } = requested(item);
+  return formatCount(count, "seat") + (withFeature || item.product ? ` of ${feature}` : "") + unitsSuffix(item);
+}
+
+/** The total number of seats that some applications asked for. */
+export const totalRequested = (all) => all.reduce((sum, item) => sum + requested(item).count, 0);
+
+/** Format the units that some items hold, such as `75 units and 1 pro`, or "" if none is for a product. */
+export const formatTotalUnits = (all) =>
+  formatList(
+    [...Map.groupBy(all, (item) => item.feature)]
+      .filter(([, some]) => some.some((item) => item.product))
+      .map(([feature, some]) => formatUnits({ feature, count: totalSeats(some) })),
+  );
+
+/** Format a price: `25 units per seat`, or `5 units for 1 seat, 8 for up to 4, 12 for up to 9`. */
+export function formatPrice({ price, paid_with: feature }) {
+  if (!price.includes(":")) return `${formatUnits({ feature, count: Number(price) })} per seat`;
+  const [[most, count], ...rest] = price.split(",").map((step) => step.split(":").map(Number));
+  const first = `${formatUnits({ feature, count })} for ${most > 1 ? "up to " : ""}${formatCount(most, "seat")}`;
+  return [first, ...rest.map(([seats, units]) => `${formatNumber(units)} for up to ${formatNumber(seats)}`)].join(", ");
+}
+
+/** List the terms of a price besides its amount. `level` is a list of client attributes. */
+export const priceTerms = ({ cap, level = [], add_up: addUp }) =>
+  [
+    Number.isInteger(cap) && `at most ${formatCount(cap, "seat")} at once`,
+    level.length > 0 && `leveled per ${formatList(level, 9)}${addUp ? ", with seats added up" : ""}`,
+  ].filter(Boolean);
+
+/** Describe a license code: `5 seats of cad`, or for a price code `sim at 25 units per seat`. */
+export const describeCode = (code, withFeature = true) =>
+  code.paid_with ? `${code.feature} at ${formatPrice(code)}` : describeSeats(code, withFeature);
