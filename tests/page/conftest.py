@@ -40,6 +40,10 @@ def pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerPool]:
         client = {"user": "eve", "host": "lap7"}
         assert servers.checkout("gamma", "sim", 2, client=client).status == 201
         assert servers.checkout("alpha", "cad", 2, client=client).status == 409
+        # A page sorts the features when it opens, so every server must know that cad is full.
+        servers.wait_everywhere(
+            lambda name: servers.feature(name)["in_use"] == 12, 20, "the use of cad is reported"
+        )
         yield servers
     finally:
         servers.close()
