@@ -157,7 +157,8 @@ class _QueueSnapshot:
                 if row.reason not in NON_COMPETING_REASONS
                 and len(ways[row.who.partition("/")[0]]) == 1
             )
-            found.append(find_deadlock(feature, state.table.features[feature].deployed, queue))
+            seats = state.table.features[feature]
+            found.append(find_deadlock(feature, seats.deployed - seats.excess_seats, queue))
         return [deadlock for deadlock in found if deadlock is not None]
 
     def find_client_requests(self, id: str) -> list[tuple[int, QueuedRequest]]:
