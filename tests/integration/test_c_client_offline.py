@@ -45,14 +45,22 @@ def kind_fixture(request):
 
 @pytest.fixture(scope="module", name="pool")
 def pool_fixture(enduring):
-    """A pool with license codes bound to its key. Two applications may share a seat of sim."""
+    """A pool with license codes bound to its key. Two applications may share a seat of sim.
+
+    The products mesh, solve and gui are paid with units.
+    """
     name = enduring.leader()
     bound = {"count": 100, "pool_key": license_request(enduring, name)["pool_key"]}
     about = {"version": "2026", "expires": LAST_DAY, "options": {"edition": "pro"}}
     cad = make_code(enduring.vendor, feature="cad", **about, **bound)
     shared = {"share": "user,host", "share_limit": "2"}
     sim = make_code(enduring.vendor, feature="sim", options=shared, **bound)
-    install(enduring, cad, sim, sequence=99, at=name)
+    units = make_code(enduring.vendor, feature="units", **bound)
+    priced = {"paid_with": "units", "pool_key": bound["pool_key"]}
+    mesh = make_code(enduring.vendor, feature="mesh", price=21, **priced)
+    solve = make_code(enduring.vendor, feature="solve", price="1:5,4:8", count=4, **priced)
+    gui = make_code(enduring.vendor, feature="gui", price=7, level="user,host", **priced)
+    install(enduring, cad, sim, units, mesh, solve, gui, sequence=99, at=name)
     return enduring
 
 
@@ -95,6 +103,38 @@ def test_several_features_are_proved_by_one_of_several_keys(pool, near):
     assert about == ["2026", str(LAST_DAY), "pro"]
     program.close()
     eventually(lambda: pool.feature(pool.leader(), "sim")["in_use"] == 0)
+
+
+def test_products_and_alternatives_are_proved_and_report_their_price(pool, near):
+    program = near(vendor_key=public_text(pool.vendor.public))
+    assert program.take("solve=4,cad,gui").held
+    paid = [program.paid(feature) for feature in ("solve", "cad", "gui")]
+    assert paid == [("units", 8), None, ("units", 7)]
+    assert program.take("gui", seat=1).held
+    assert program.paid(seat=1) == ("units", 0), "it is leveled with the first"
+    assert program.take_any("solve", "missing,mesh,cad", seat=2, count=2).held, "solve has a cap"
+    assert (program.text("feature", seat=2), program.paid(seat=2)) == ("mesh", ("units", 42))
+    program.close()
+    eventually(lambda: pool.feature(pool.leader(), "units")["in_use"] == 0)
+
+
+def test_an_offline_product_is_used_unless_the_pool_has_a_preferred_feature(
+    pool, python, near, claims
+):
+    key = public_text(pool.vendor.public)
+    online, away = near(vendor_key=key), claims([], vendor_key=key)
+    assert online.take_offline("mesh", count=2).code == 0
+    assert online.take_any("missing", "cad,mesh", seat=1).held
+    assert (online.text("feature", seat=1), online.paid(seat=1)) == ("cad", None)
+    assert online.take_any("missing", "mesh,cad", wait_ms=-1).server == ""
+    assert away.take_any("cad", "mesh").held
+    for program in (online, away):
+        assert (program.text("feature"), program.paid()) == ("mesh", ("units", 42))
+        program.do("checkin", 0)
+    assert online.take_offline("mesh", count=2).code == 0, "a renewal"
+    with python.checkout("mesh") as seat:
+        assert (seat.paid.feature, seat.paid.count) == ("units", 42)
+    assert online.return_offline("mesh").code == 0
 
 
 def test_an_offline_seat_is_used_without_servers_by_one_program_at_a_time(pool, python, claims):
