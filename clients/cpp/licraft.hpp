@@ -17,6 +17,7 @@
 #include <new>
 #include <stdexcept>
 #include <string>
+#include <vector>
 
 // An application and each of its plugins may contain a copy of the static library. Functions that
 // call it are hidden, so that the dynamic linker cannot pass one copy's handles to another copy.
@@ -49,6 +50,15 @@ struct options {
     std::function<void(int place)> on_queued;    // called when the queue position changes
     // Accept only seats whose license code has these options, such as {{"edition", "pro"}}.
     std::map<std::string, std::string> license_options{};
+    // Further features that a `seat` accepts, in order of preference. See seat::feature.
+    std::vector<std::string> alternatives{};
+};
+
+// The units that a seat has cost. It is false if the seat was not paid with another feature.
+struct feature_count {
+    std::string feature;
+    int count;
+    explicit operator bool() const { return !feature.empty(); }
 };
 
 namespace detail {
@@ -94,7 +104,7 @@ LICRAFT_LOCAL inline client open(const std::string &key, const options &with) {
     return opened;
 }
 
-// Returns the license options as the lines that licraft_request_with expects.
+// Returns the license options as the lines that the C library expects.
 inline std::string option_lines(const options &with) {
     std::string lines;
     for (const auto &each : with.license_options) {
@@ -143,10 +153,12 @@ class seat {
     LICRAFT_LOCAL seat(const std::string &feature, const std::string &key,
                        const options &with = options())
         : client_(detail::open(key, with)), seat_(nullptr, licraft_release) {
-        seat_.reset(licraft_request_with(client_.get(), feature.c_str(), with.count,
-                                         detail::or_null(with.version),
-                                         detail::or_null(detail::option_lines(with)),
-                                         with.wait.count() < 0 ? 0 : with.wait.count(), 0));
+        std::string alternatives;
+        for (const auto &each : with.alternatives) alternatives += each + ",";
+        seat_.reset(licraft_request_any(client_.get(), feature.c_str(), alternatives.c_str(),
+                                        with.count, detail::or_null(with.version),
+                                        detail::or_null(detail::option_lines(with)),
+                                        with.wait.count() < 0 ? 0 : with.wait.count(), 0));
         if (!seat_) throw std::bad_alloc();
         licraft_report news;
         while ((news = next(milliseconds(-1))).event == LICRAFT_QUEUED)
@@ -170,6 +182,16 @@ class seat {
 
     // The name of the server that holds the checkout.
     LICRAFT_LOCAL std::string server() const { return look(0).server; }
+
+    // The feature that was granted, which may be one of the alternatives.
+    LICRAFT_LOCAL std::string feature() const { return text("feature"); }
+
+    // Returns the units that were paid for the seat, or for one feature of a multi-feature checkout.
+    LICRAFT_LOCAL feature_count paid(const char *feature = nullptr) const {
+        char name[LICRAFT_FEATURE_SIZE];
+        int32_t units = licraft_paid(seat_.get(), feature, name, sizeof name);
+        return feature_count{name, units < 0 ? 0 : units};
+    }
 
     // Returns a property of the seat, or "" if it is not set. `name` is "id", "version", "expires",
     // "options", "option.NAME", "until" or "ca_warning".

@@ -37,18 +37,22 @@ public static class Licenses
     /// <param name="onQueued">Called whenever the queue position changes.</param>
     /// <param name="cancel">Cancels the wait.</param>
     /// <param name="options">Options that the license must have, such as edition = pro.</param>
+    /// <param name="alternatives">Further features to accept, in order of preference. See
+    /// <see cref="Seat.Feature"/>.</param>
     /// <exception cref="LicraftException">The checkout failed.</exception>
     public static Seat Checkout(
         string feature, string key, int count = 1, TimeSpan wait = default, string? version = null,
         IDictionary<string, string>? settings = null, Action<int>? onQueued = null,
-        CancellationToken cancel = default, IDictionary<string, string>? options = null)
+        CancellationToken cancel = default, IDictionary<string, string>? options = null,
+        IEnumerable<string>? alternatives = null)
     {
         IntPtr client = licraft_new(), seat = IntPtr.Zero;
         try
         {
             Configure(client, key, settings);
             long waitMs = wait == Timeout.InfiniteTimeSpan ? -1 : Math.Max(0, (long)wait.TotalMilliseconds);
-            seat = licraft_request_with(client, Utf8(feature), count, Utf8(version), Lines(options), waitMs, 0);
+            var others = Utf8(alternatives == null ? null : string.Join(",", alternatives));
+            seat = licraft_request_any(client, Utf8(feature), others, count, Utf8(version), Lines(options), waitMs, 0);
             if (seat == IntPtr.Zero) throw new OutOfMemoryException();
             var news = new Report();
             using (cancel.Register(() => licraft_wake(client)))
@@ -71,13 +75,16 @@ public static class Licenses
     public static Task<Seat> CheckoutAsync(
         string feature, string key, int count = 1, TimeSpan wait = default, string? version = null,
         IDictionary<string, string>? settings = null, Action<int>? onQueued = null,
-        CancellationToken cancel = default, IDictionary<string, string>? options = null)
+        CancellationToken cancel = default, IDictionary<string, string>? options = null,
+        IEnumerable<string>? alternatives = null)
     {
-        // The caller may change its dictionaries as soon as this method returns.
+        // The caller may change its collections as soon as this method returns.
         settings = settings == null ? null : new Dictionary<string, string>(settings);
         options = options == null ? null : new Dictionary<string, string>(options);
+        alternatives = alternatives?.ToArray();
         return OnOwnThread(
-            () => Checkout(feature, key, count, wait, version, settings, onQueued, cancel, options), cancel);
+            () => Checkout(feature, key, count, wait, version, settings, onQueued, cancel, options, alternatives),
+            cancel);
     }
 
     /// <summary>

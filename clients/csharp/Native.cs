@@ -30,16 +30,21 @@ static class Native
     internal static byte[]? Utf8(string? text) => text == null ? null : Encoding.UTF8.GetBytes(text + "\0");
     internal static string FromUtf8(byte[] text) => Encoding.UTF8.GetString(text, 0, Array.IndexOf(text, (byte)0));
 
+    internal const int FeatureSize = 513;
+
     const string Library = "licraft";
     [DllImport(Library)] internal static extern IntPtr licraft_new();
     [DllImport(Library)] internal static extern int licraft_set(IntPtr client, byte[]? name, byte[]? value);
-    [DllImport(Library)] internal static extern IntPtr licraft_request_with(
-        IntPtr client, byte[]? features, int count, byte[]? version, byte[]? options, long waitMs, long tag);
+    [DllImport(Library)] internal static extern IntPtr licraft_request_any(
+        IntPtr client, byte[]? features, byte[]? alternatives, int count, byte[]? version, byte[]? options,
+        long waitMs, long tag);
     [DllImport(Library)] internal static extern int licraft_held(IntPtr seat, long waitMs, [In, Out] Report report);
     [DllImport(Library)] internal static extern Event licraft_next(IntPtr client, long waitMs, [In, Out] Report report);
     [DllImport(Library)] internal static extern void licraft_wake(IntPtr client);
     [DllImport(Library)] internal static extern int licraft_text(
         IntPtr seat, byte[]? feature, byte[]? name, [Out] byte[] into, int size);
+    [DllImport(Library)] internal static extern int licraft_paid(
+        IntPtr seat, byte[]? feature, [Out] byte[] into, int size);
     [DllImport(Library)] internal static extern long licraft_idle(IntPtr seat, int idle);
     [DllImport(Library)] internal static extern int licraft_offline_take(
         IntPtr client, byte[]? feature, int count, byte[]? version, byte[]? options, long seconds,

@@ -9,6 +9,21 @@ using static LicraftClient.Native;
 
 namespace LicraftClient;
 
+/// <summary>A number of units of a counted feature.</summary>
+public sealed class FeatureCount
+{
+    internal FeatureCount(string feature, int count) { Feature = feature; Count = count; }
+
+    /// <summary>The counted feature.</summary>
+    public string Feature { get; }
+
+    /// <summary>The number of units, which may be 0.</summary>
+    public int Count { get; }
+
+    /// <summary>Returns a text such as "25 units".</summary>
+    public override string ToString() => $"{Count} {Feature}";
+}
+
 /// <summary>
 /// Checked-out seats, held until Dispose or DisposeAsync. Events are raised on other threads.
 /// </summary>
@@ -71,6 +86,18 @@ public abstract class Seat : IDisposable
 
     /// <summary>The name of the server that holds the checkout.</summary>
     public string Server => FromUtf8(Look(0).Server);
+
+    /// <summary>The feature that was granted, which may be one of the alternatives. Empty after Dispose.</summary>
+    public string Feature => Text("feature") ?? "";
+
+    /// <summary>Returns the units that the seat has cost, or null if it was not paid with another feature.</summary>
+    /// <param name="feature">Selects one feature of a multi-feature checkout.</param>
+    public FeatureCount? Paid(string? feature = null)
+    {
+        var name = new byte[FeatureSize];
+        int units = licraft_paid(seat, Utf8(feature), name, name.Length);
+        return units < 0 ? null : new FeatureCount(FromUtf8(name), units);
+    }
 
     /// <summary>Throws a LicraftException with the reason if the seat is not valid.</summary>
     public void Ensure()

@@ -18,8 +18,8 @@ package licraft
 #define H(handle) ((void *)(handle))
 static uintptr_t new_client(void) { return (uintptr_t)licraft_new(); }
 static void set(uintptr_t client, char *name, char *value) { licraft_set(H(client), name, value); }
-static uintptr_t request(uintptr_t client, char *features, int32_t count, char *version, char *options, int64_t wait_ms) {
-	return (uintptr_t)licraft_request_with(H(client), features, count, version, options, wait_ms, 0);
+static uintptr_t request(uintptr_t client, char *features, char *alternatives, int32_t count, char *version, char *options, int64_t wait_ms) {
+	return (uintptr_t)licraft_request_any(H(client), features, alternatives, count, version, options, wait_ms, 0);
 }
 static licraft_report take_offline(uintptr_t client, char *feature, int32_t count, char *version, char *options, int64_t seconds) {
 	licraft_report result = {sizeof result};
@@ -39,6 +39,9 @@ static licraft_report look(uintptr_t seat, int64_t wait_ms) {
 }
 static int32_t text(uintptr_t seat, char *feature, char *name, char *into, int32_t size) {
 	return licraft_text(H(seat), feature, name, into, size);
+}
+static int32_t paid(uintptr_t seat, char *feature, char *into, int32_t size) {
+	return licraft_paid(H(seat), feature, into, size);
 }
 static void idle(uintptr_t seat, bool idle) { licraft_idle(H(seat), idle); }
 static void finish(uintptr_t client, uintptr_t seat) { licraft_release(H(seat)), licraft_close(H(client)); }
@@ -126,6 +129,15 @@ type Options struct {
 
 	// Accept only seats whose license code has these options, such as {"edition": "pro"}.
 	LicenseOptions map[string]string
+
+	// Further features that Checkout accepts, in order of preference. See Seat.Feature.
+	Alternatives []string
+}
+
+// FeatureCount is a number of units of a counted feature.
+type FeatureCount struct {
+	Feature string
+	Count   int
 }
 
 func (with *Options) withDefaults() Options {
@@ -157,7 +169,7 @@ func (o Options) open(key string) C.uintptr_t {
 	return client
 }
 
-// optionLines returns the license options as the lines that licraft_request_with expects.
+// optionLines returns the license options as the lines that the C library expects.
 func (o Options) optionLines() (*C.char, error) {
 	var lines []string
 	for name, value := range o.LicenseOptions {
@@ -220,7 +232,8 @@ func Checkout(ctx context.Context, feature, key string, with *Options) (*Seat, e
 	}
 	s := &Seat{client: o.open(key)}
 	s.ctx, s.end = newContext()
-	s.seat = C.request(s.client, text(feature), C.int32_t(o.Count), optional(o.Version), lines, C.int64_t(o.Wait.Milliseconds()))
+	alternatives := optional(strings.Join(o.Alternatives, ","))
+	s.seat = C.request(s.client, text(feature), alternatives, C.int32_t(o.Count), optional(o.Version), lines, C.int64_t(o.Wait.Milliseconds()))
 	if err := s.await(ctx, o); err != nil {
 		s.Close()
 		return nil, err
@@ -300,6 +313,20 @@ func (s *Seat) Remaining() time.Duration {
 func (s *Seat) Server() string {
 	now := C.look(s.seat, 0)
 	return C.GoString(&now.server[0])
+}
+
+// Feature returns the feature that was granted, which may be one of the alternatives.
+func (s *Seat) Feature() string { return s.Text("feature", "") }
+
+// Paid returns the units that the seat has cost, and whether it was paid with another feature at all.
+// The feature selects one feature of a multi-feature checkout, or is "".
+func (s *Seat) Paid(feature string) (FeatureCount, bool) {
+	var name [C.LICRAFT_FEATURE_SIZE]C.char
+	units := C.paid(s.seat, optional(feature), &name[0], C.int32_t(len(name)))
+	if units < 0 {
+		return FeatureCount{}, false
+	}
+	return FeatureCount{C.GoString(&name[0]), int(units)}, true
 }
 
 // Text returns a property of the seat, or "" if it is not set. The name is "id", "version",

@@ -55,6 +55,8 @@ export interface SeatRequest extends Settings {
 }
 
 export interface Options extends SeatRequest {
+  /** Further features to accept, in order of preference. `Seat.feature` says which one was granted. */
+  alternatives?: readonly string[];
   /** How many milliseconds to wait for free seats or a reachable server. */
   wait?: number;
   onQueued?: (place: number) => void;
@@ -65,6 +67,12 @@ export interface Options extends SeatRequest {
 export interface OfflineOptions extends SeatRequest {
   /** How many milliseconds to keep the seats. Default: the pool's default duration. */
   duration?: number;
+}
+
+/** A number of units of a counted feature. */
+export interface FeatureCount {
+  feature: string;
+  count: number;
 }
 
 /** A seat's events and their listeners. */
@@ -92,6 +100,13 @@ export interface Seat extends EventEmitter {
   readonly remaining: number;
   /** The name of the server that holds the checkout. */
   readonly server: string;
+  /** The feature that was granted, which may be one of the alternatives. Empty after `close`. */
+  readonly feature: string;
+  /**
+   * Returns the units that the seat has cost, or undefined if it was not paid with another feature. `feature`
+   * selects one feature of a multi-feature checkout.
+   */
+  paid(feature?: string): FeatureCount | undefined;
   /**
    * Resolves if the seat is valid, and rejects with a LicraftError if it is lost or closed. While an expired
    * seat is being reacquired, it waits for the outcome without blocking the event loop.

@@ -15,6 +15,7 @@ const [NOTHING, WARNING, RESUMED, ENDED, QUEUED, ASKED, CA_EXPIRING] = [0, 3, 4,
 const CODES = ['ok', 'no_seats', 'unknown_feature', 'not_licensed', 'not_authorized', 'not_proved',
   'invalid', 'unavailable', 'denied', 'lost', 'failed'];
 const POLL_MS = 100;
+const FEATURE_SIZE = 513;
 
 class LicraftError extends Error {
   name = 'LicraftError';
@@ -46,6 +47,14 @@ function optionLines(options) {
     return line;
   });
   return lines.join('\n') || null;
+}
+
+function alternativeList(alternatives) {
+  if (alternatives === undefined || alternatives === null) return null;
+  if (!Array.isArray(alternatives) || alternatives.some((name) => typeof name !== 'string')) {
+    throw failure('invalid', "alternatives: expected an array of feature names, such as ['lite']");
+  }
+  return alternatives.join(',');
 }
 
 // In a packaged Electron application, argv[1] is an argument instead of the script.
@@ -89,6 +98,13 @@ class Seat extends EventEmitter {
   get valid() { return c.held(this.#seat, 0, null) === 1; }
   get remaining() { return report(c.held, this.#seat).left; }
   get server() { return report(c.held, this.#seat).server; }
+  get feature() { return this.text('feature') ?? ''; }
+
+  paid(feature) {
+    const name = Buffer.alloc(FEATURE_SIZE);
+    const count = c.paid(this.#seat, text(feature), name, name.length);
+    return count < 0 ? undefined : { feature: name.toString('utf8', 0, name.indexOf(0)), count };
+  }
 
   async ensureAsync({ signal } = {}) {
     for (;;) {
@@ -124,13 +140,14 @@ class Seat extends EventEmitter {
 }
 
 async function checkout(
-  feature, key, { count = 1, wait = 0, version, options, onQueued, signal, ...settings } = {},
+  feature, key, { count = 1, wait = 0, version, options, alternatives, onQueued, signal, ...settings } = {},
 ) {
   const client = openClient(key, settings);
   let seat = null;
   try {
     const waitMs = wait >= Number.MAX_SAFE_INTEGER ? -1 : Math.max(Math.ceil(wait) || 0, 0);
-    seat = c.request(client, text(feature), seatCount(count), text(version), optionLines(options), waitMs, 0);
+    const features = [text(feature), alternativeList(alternatives)];
+    seat = c.request(client, ...features, seatCount(count), text(version), optionLines(options), waitMs, 0);
     if (!seat) throw failure('failed', 'no memory for a request');
     for (let pause = 1; ; pause = Math.min(2 * pause, POLL_MS)) {
       await sleep(pause, null, { signal });

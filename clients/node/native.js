@@ -31,10 +31,11 @@ const reportPointer = koffi.inout(koffi.pointer(Report));
 const c = {
   new: library.func('licraft_new', 'void *', []),
   set: library.func('licraft_set', 'int32', ['void *', 'str', 'str']),
-  request: library.func('licraft_request_with', 'void *', ['void *', 'str', 'int32', 'str', 'str', 'int64', 'uint64']),
+  request: library.func('licraft_request_any', 'void *', ['void *', 'str', 'str', 'int32', 'str', 'str', 'int64', 'uint64']),
   held: library.func('licraft_held', 'int32', ['void *', 'int64', reportPointer]),
   next: library.func('licraft_next', 'int32', ['void *', 'int64', reportPointer]),
   text: library.func('licraft_text', 'int32', ['void *', 'str', 'str', 'void *', 'int32']),
+  paid: library.func('licraft_paid', 'int32', ['void *', 'str', 'void *', 'int32']),
   idle: library.func('licraft_idle', 'int64', ['void *', 'int32']),
   offlineTake: library.func('licraft_offline_take', 'int32', ['void *', 'str', 'int32', 'str', 'str', 'int64', 'void *']),
   offlineReturn: library.func('licraft_offline_return', 'int32', ['void *', 'str', 'void *']),

@@ -22,10 +22,12 @@ from licraft.licensing.keys import VendorPrivateKey, public_text
 from licraft.licensing.license_file import write_license_file
 
 PATIENCE_S = 60
-FEATURES = {"cad": 2, "many": 30, "dialog": 30, "unbound": 30}
+FEATURES = {"cad": 2, "many": 30, "dialog": 30, "unbound": 30, "units": 12}
 """The seats per feature. Each language has its own copy of each feature; a holder takes two
 seats.
 """
+PRICE = 5
+"""How many units a seat of each language's sim costs."""
 OPTIONS = {"edition": "Gr\u00f6\u00dfe <&> \U0001f3e0", "long": "x" * 250}
 CODES = {"1": "noseats", "5": "notproved", "6": "invalid", "9": "lost"}
 """The error numbers in licraft.h. Some languages print names instead."""
@@ -140,12 +142,23 @@ class ScenarioPool:
             for feature, seats in FEATURES.items()
             for name in programs
         ]
+        codes += [
+            make_code(
+                pool.vendor,
+                feature=f"sim-{name}",
+                paid_with=f"units-{name}",
+                price=PRICE,
+                version="2.0",
+                pool_key=pool_key,
+            )
+            for name in programs
+        ]
         text = write_license_file(None, 1, [read_code(c, [pool.vendor.public]) for c in codes])
         assert pool.ask(pool.names[0], "PUT", "/v1/license", content=text.encode()).status == 200
         pool.wait_everywhere(lambda at: pool.get(at, "/v1/license")["sequence"], 20, "licensed")
 
     def start(self, feature="cad", *, key=None, wait_s=4 * PATIENCE_S, but="") -> list[Holder]:
-        """Start each program, except the one called `but`."""
+        """Start each program, except the one called `but`. `sim/cad` means sim, or else cad."""
         key = key_of(self.pool.vendor) if key is None else key
         started = [
             Holder(
@@ -153,7 +166,7 @@ class ScenarioPool:
                 command,
                 at,
                 self._environ,
-                [f"{feature}-{name}", key, str(wait_s)],
+                ["/".join(f"{each}-{name}" for each in feature.split("/")), key, str(wait_s)],
                 self.pool.directory / f"{next(self._numbers)}-{name}.out",
             )
             for name, (command, at) in self._programs.items()
@@ -225,6 +238,21 @@ def refused_queued_and_revoked(stage: ScenarioPool):
     wait_for_exit(first, "lost", "lost")
     wait_for_progress(waiting)
     stage.finish(waiting)
+
+
+def priced_with_an_alternative(stage: ScenarioPool):
+    """A program pays for its first choice, gets its second, or waits for whichever is free."""
+    first, second = stage.hold("sim/cad"), stage.hold("sim/cad")
+    waiting = stage.start("sim/cad")
+    wait_for_all(waiting, lambda h: h.said("queued") == [["1"]] and not h.steps, "is the next")
+    stage.finish(first)
+    wait_for_progress(waiting)
+    for holder in first + waiting:
+        assert holder.said("feature") == [[f"sim-{holder.name}"]], holder
+        assert holder.said("paid") == [[str(2 * PRICE), f"units-{holder.name}"]], holder
+    for holder in second:
+        assert (holder.said("feature"), holder.said("paid")) == ([[f"cad-{holder.name}"]], [])
+    stage.finish(second + waiting)
 
 
 def asleep(stage: ScenarioPool):

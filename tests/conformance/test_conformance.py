@@ -28,7 +28,7 @@ pytest_plugins = ["support.pool_fixtures"]
 
 AVAILABLE_LANGUAGES = [name for name in LANGUAGES if not missing_tools(name)]
 PACKAGES = sorted({language.folder for language in LANGUAGES.values()})
-QUICK = scenarios.proved, scenarios.refused_queued_and_revoked
+QUICK = scenarios.proved, scenarios.refused_queued_and_revoked, scenarios.priced_with_an_alternative
 SLOW = scenarios.asleep, scenarios.granting_server_killed
 
 

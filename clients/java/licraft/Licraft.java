@@ -17,6 +17,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Optional;
 import java.util.StringJoiner;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -104,7 +105,8 @@ public final class Licraft {
         Seat seat = new Seat(with.open(key));
         try {
             long waitMs = with.wait.toMillis();
-            seat.seat = C.licraft_request_with(seat.client, feature, with.count, with.version, lines, waitMs, 0);
+            seat.seat = C.licraft_request_any(
+                seat.client, feature, with.alternatives, with.count, with.version, lines, waitMs, 0);
             if (seat.seat == null) throw new OutOfMemoryError();
             Report news = new Report();
             while (C.licraft_next(seat.client, 100, news) == NOTHING || news.event == QUEUED) {
@@ -141,6 +143,7 @@ public final class Licraft {
         private int count = 1;
         private Duration wait = Duration.ZERO;
         private String version;
+        private String alternatives; // separated by commas
         private IntConsumer onQueued = place -> {};
         private final Map<String, String> settings = new LinkedHashMap<>();
         private final Map<String, String> licenseOptions = new LinkedHashMap<>();
@@ -166,8 +169,16 @@ public final class Licraft {
             return this;
         }
 
+        /** Further features that a checkout accepts, in order of preference. See {@link Seat#feature}. */
+        public Options alternatives(String... features) {
+            for (String feature : features) Objects.requireNonNull(feature, "feature");
+            alternatives = String.join(",", features);
+            return this;
+        }
+
         private Options copy() {
             Options copy = new Options().count(count).waitFor(wait).version(version).onQueued(onQueued);
+            copy.alternatives = alternatives;
             copy.settings.putAll(settings);
             copy.licenseOptions.putAll(licenseOptions);
             return copy;
@@ -183,7 +194,7 @@ public final class Licraft {
             return client;
         }
 
-        /** Returns the license options as the lines that licraft_request_with expects. */
+        /** Returns the license options as the lines that the C library expects. */
         private String optionLines() throws Failure {
             StringJoiner lines = new StringJoiner("\n");
             for (Map.Entry<String, String> option : licenseOptions.entrySet()) {
@@ -253,6 +264,19 @@ public final class Licraft {
         /** The name of the server that holds the checkout. */
         public String server() { return Native.toString(look(0).server, "UTF-8"); }
 
+        /** The feature that was granted, which may be one of the alternatives. It is null after close(). */
+        public String feature() { return text("feature"); }
+
+        /** The units that the seat has cost. Empty if it was not paid with another feature. */
+        public Optional<FeatureCount> paid() { return paid(null); }
+
+        /** The units that one feature of a multi-feature checkout has cost. */
+        public Optional<FeatureCount> paid(String feature) {
+            byte[] name = new byte[FEATURE_SIZE];
+            int units = C.licraft_paid(seat, feature, name, name.length);
+            return units < 0 ? Optional.empty() : Optional.of(new FeatureCount(Native.toString(name, "UTF-8"), units));
+        }
+
         /**
          * Returns a property of the seat, or null if it is not set: "id", "version", "expires", "options",
          * "option.NAME", "until" or "ca_warning".
@@ -301,6 +325,24 @@ public final class Licraft {
         }
     }
 
+    /** A number of units of a counted feature. */
+    public static final class FeatureCount {
+        /** The counted feature. */
+        public final String feature;
+
+        /** The number of units, which may be 0. */
+        public final int count;
+
+        private FeatureCount(String feature, int count) {
+            this.feature = feature;
+            this.count = count;
+        }
+
+        /** Returns a text such as "25 units". */
+        @Override
+        public String toString() { return count + " " + feature; }
+    }
+
     /** The listeners of one event. */
     private static final class Listeners<T> {
         private final List<Consumer<T>> listeners = new CopyOnWriteArrayList<>();
@@ -345,6 +387,7 @@ public final class Licraft {
 
     private static final int NOTHING = 0, WARNING = 3, RESUMED = 4, ENDED = 5, CLOSED = 6, QUEUED = 7, ASKED = 8,
         CA_EXPIRING = 9;
+    private static final int FEATURE_SIZE = 513;
 
     /** Mirrors licraft_report in licraft.h. It is public only because JNA requires that. */
     @Structure.FieldOrder({"size", "event", "code", "held", "tag", "leftMs", "ttlMs", "place", "days", "server", "text"})
@@ -357,14 +400,16 @@ public final class Licraft {
     interface Calls extends Library {
         Pointer licraft_new();
         int licraft_set(Pointer client, String name, String value);
-        Pointer licraft_request_with(
-            Pointer client, String features, int count, String version, String options, long waitMs, long tag);
+        Pointer licraft_request_any(
+            Pointer client, String features, String alternatives, int count, String version, String options,
+            long waitMs, long tag);
         int licraft_offline_take(
             Pointer client, String feature, int count, String version, String options, long seconds, Report report);
         int licraft_offline_return(Pointer client, String feature, Report report);
         int licraft_held(Pointer seat, long waitMs, Report report);
         int licraft_next(Pointer client, long waitMs, Report report);
         int licraft_text(Pointer seat, String feature, String name, byte[] into, int size);
+        int licraft_paid(Pointer seat, String feature, byte[] into, int size);
         long licraft_idle(Pointer seat, int idle);
         void licraft_release(Pointer seat);
         void licraft_close(Pointer client);

@@ -53,6 +53,7 @@ impl Options<'_> {
 #[must_use = "a request does nothing until you call `checkout`, `take_offline` or `return_offline`"]
 pub struct Request {
     feature: String,
+    alternatives: Vec<String>,
     count: i32,
     wait: Duration,
     version: Option<String>,
@@ -67,6 +68,7 @@ impl Request {
     pub fn new(feature: &str, key: &str) -> Self {
         Request {
             feature: feature.into(),
+            alternatives: Vec::new(),
             count: 1,
             wait: Duration::ZERO,
             version: None,
@@ -75,6 +77,11 @@ impl Request {
             on_queued: Arc::new(|_| ()),
             canceled: Arc::default(),
         }
+    }
+
+    /// Further features that `checkout` accepts, in order of preference. See [`Seat::feature`].
+    pub fn alternatives(self, features: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+        Request { alternatives: features.into_iter().map(|name| name.as_ref().into()).collect(), ..self }
     }
 
     /// The number of seats per feature. The default is 1.
@@ -148,8 +155,9 @@ impl Request {
     fn acquire(&self, on_queued: &dyn Fn(i32)) -> Result<Seat, Error> {
         let (feature, version, lines) = (c(&self.feature)?, self.c_version()?, self.option_lines()?);
         let (version, lines, wait) = (or_null(&version), or_null(&lines), ms(self.wait));
-        let client = self.open()?;
-        let seat = unsafe { licraft_request_with(client.0, feature.as_ptr(), self.count, version, lines, wait, 0) };
+        let (alternatives, client) = (c(&self.alternatives.join(","))?, self.open()?);
+        let (feature, alternatives) = (feature.as_ptr(), alternatives.as_ptr());
+        let seat = unsafe { licraft_request_any(client.0, feature, alternatives, self.count, version, lines, wait, 0) };
         if seat == 0 {
             return Err(Error { code: Code::Failed, text: "no memory for a request".into() });
         }
@@ -177,7 +185,7 @@ impl Request {
         self.version.as_deref().map(c).transpose()
     }
 
-    /// Returns the license options as the lines that licraft_request_with expects.
+    /// Returns the license options as the lines that the C library expects.
     fn option_lines(&self) -> Result<Option<CString>, Error> {
         let mut lines = Vec::new();
         for (name, value) in &self.license_options {
@@ -217,6 +225,13 @@ pub struct Seat {
     seat: usize,
 }
 
+/// A number of units of a counted feature.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FeatureCount {
+    pub feature: String,
+    pub count: i32,
+}
+
 /// An event for a checked-out seat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
@@ -251,6 +266,19 @@ impl Seat {
     /// The name of the server that holds the checkout.
     pub fn server(&self) -> String {
         string(&ask(licraft_held, self.seat, 0).server)
+    }
+
+    /// The feature that was granted, which may be one of the alternatives.
+    pub fn feature(&self) -> String {
+        self.text("feature", None).unwrap_or_default()
+    }
+
+    /// Returns the units that the seat has cost, or `None` if it was not paid with another feature.
+    /// `feature` selects one feature of a multi-feature checkout.
+    pub fn paid(&self, feature: Option<&str>) -> Option<FeatureCount> {
+        let (feature, mut name) = (feature.map(c).transpose().ok()?, [0; FEATURE_SIZE]);
+        let count = unsafe { licraft_paid(self.seat, or_null(&feature), name.as_mut_ptr(), name.len() as i32) };
+        (count >= 0).then(|| FeatureCount { feature: string(&name), count })
     }
 
     /// Returns a property of the seat: "id", "version", "expires", "options", "option.NAME" or
@@ -340,6 +368,7 @@ const ENDED: i32 = 5;
 const QUEUED: i32 = 7;
 const ASKED: i32 = 8;
 const CA_EXPIRING: i32 = 9;
+const FEATURE_SIZE: usize = 513;
 
 #[repr(C)]
 #[rustfmt::skip]
@@ -371,8 +400,9 @@ type Text = *const c_char;
 extern "C" {
     fn licraft_new() -> usize;
     fn licraft_set(client: usize, name: Text, value: Text) -> i32;
-    fn licraft_request_with(
-        client: usize, features: Text, count: i32, version: Text, options: Text, wait_ms: i64, tag: u64,
+    fn licraft_request_any(
+        client: usize, features: Text, alternatives: Text, count: i32, version: Text, options: Text, wait_ms: i64,
+        tag: u64,
     ) -> usize;
     fn licraft_offline_take(
         client: usize, feature: Text, count: i32, version: Text, options: Text, seconds: i64, report: &mut Report,
@@ -381,6 +411,7 @@ extern "C" {
     fn licraft_held(seat: usize, wait_ms: i64, report: &mut Report) -> i32;
     fn licraft_next(client: usize, wait_ms: i64, report: &mut Report) -> i32;
     fn licraft_text(seat: usize, feature: Text, name: Text, into: *mut u8, size: i32) -> i32;
+    fn licraft_paid(seat: usize, feature: Text, into: *mut u8, size: i32) -> i32;
     fn licraft_idle(seat: usize, idle: i32) -> i64;
     fn licraft_release(seat: usize);
     fn licraft_close(client: usize);

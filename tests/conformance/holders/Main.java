@@ -3,15 +3,18 @@
 import java.io.File;
 import java.io.PrintStream;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.concurrent.Semaphore;
 import licraft.Licraft;
 
 public class Main {
     public static void main(String[] arguments) throws Exception {
         PrintStream out = new PrintStream(System.out, true, "UTF-8");
-        String feature = arguments[0], key = arguments[1].equals("any") ? Licraft.TRUST_ANY_SERVER : arguments[1];
+        String[] features = arguments[0].split("/");
+        String feature = features[0], key = arguments[1].equals("any") ? Licraft.TRUST_ANY_SERVER : arguments[1];
         Licraft.Options with = new Licraft.Options()
             .count(2).waitFor(Duration.ofSeconds(Long.parseLong(arguments[2]))).version("1.5")
+            .alternatives(Arrays.copyOfRange(features, 1, features.length))
             .set("app", "Zeichnung \u00e4\u20ac").onQueued(place -> out.println("queued " + place));
         Semaphore lost = new Semaphore(0);
         try (Licraft.Seat seat = Licraft.checkout(feature, key, with)) {
@@ -27,6 +30,8 @@ public class Main {
                 lost.release();
             });
             out.println("granted " + seat.text("id") + " " + seat.text("options"));
+            out.println("feature " + seat.feature());
+            seat.paid().ifPresent(paid -> out.println("paid " + paid.count + " " + paid.feature));
             seat.idle(false);
             for (; seat.valid(); Thread.sleep(100)) {
                 if (new File(arguments[3]).exists()) return;

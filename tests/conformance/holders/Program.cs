@@ -3,6 +3,7 @@
 using System;
 using System.Collections.Generic;
 using System.IO;
+using System.Linq;
 using System.Threading;
 
 static class Holder
@@ -10,14 +11,20 @@ static class Holder
     static int Main(string[] arguments)
     {
         Console.SetOut(new StreamWriter(Console.OpenStandardOutput()) { AutoFlush = true });
-        string feature = arguments[0], key = arguments[1] == "any" ? Licraft.TrustAnyServer : arguments[1];
+        string[] features = arguments[0].Split('/');
+        string feature = features[0], key = arguments[1] == "any" ? Licraft.TrustAnyServer : arguments[1];
         var settings = new Dictionary<string, string> { ["app"] = "Zeichnung \u00e4\u20ac" };
         var lost = new ManualResetEventSlim();
         try
         {
-            using (var seat = Licraft.Checkout(
-                feature, key, count: 2, wait: TimeSpan.FromSeconds(int.Parse(arguments[2])), version: "1.5",
-                settings: settings, onQueued: place => Console.WriteLine($"queued {place}")))
+            var wait = TimeSpan.FromSeconds(int.Parse(arguments[2]));
+            Action<int> onQueued = place => Console.WriteLine($"queued {place}");
+            // The API of earlier releases has no alternatives.
+            using (var seat = features.Length == 1
+                ? Licraft.Checkout(feature, key, 2, wait, "1.5", settings, onQueued)
+                : (Licraft.Seat)LicraftClient.Licenses.CheckoutAsync(
+                    feature, key, 2, wait, "1.5", settings, onQueued, alternatives: features.Skip(1))
+                    .GetAwaiter().GetResult())
             {
                 seat.Warning += left =>
                 {
@@ -29,6 +36,8 @@ static class Holder
                 seat.CaExpiring += text => Console.WriteLine($"ca expiring {text}");
                 seat.Lost += why => { Console.WriteLine($"lost {why.Code} {why.Message}"); lost.Set(); };
                 Console.WriteLine($"granted {seat.Text("id")} {seat.Text("options")}");
+                Console.WriteLine($"feature {seat.Feature}");
+                if (seat.Paid() is LicraftClient.FeatureCount paid) Console.WriteLine($"paid {paid.Count} {paid.Feature}");
                 seat.Idle(false);
                 for (; seat.Valid; Thread.Sleep(100))
                 {

@@ -1,7 +1,8 @@
 """Hold two seats and work, until the file STOP is there: holder.py FEATURE KEY WAIT_S STOP.
 
 Each language has this program, with the same lines of output. KEY is `any` for no proofs. A feature
-that is called `dialog...` has a warning that is never closed. Status 2: refused; 3: lost.
+that is called `dialog...` has a warning that is never closed. FEATURE may be followed by
+alternatives, as in `sim/cad`. Status 2: refused; 3: lost.
 """
 
 import json
@@ -12,7 +13,8 @@ import threading
 
 from licraft.client import Client, ClientError
 
-feature, key, wait_s, stop = sys.argv[1:]
+features, key, wait_s, stop = sys.argv[1:]
+feature, *alternatives = features.split("/")
 lost = threading.Event()
 ca_handler = logging.StreamHandler(sys.stdout)
 ca_handler.setFormatter(logging.Formatter("ca expiring %(message)s"))
@@ -38,6 +40,7 @@ with Client(vendor_key=None if key == "any" else key, app="Zeichnung \u00e4\u20a
     try:
         seat = client.checkout(
             feature,
+            alternatives=alternatives,
             count=2,
             wait=float(wait_s),
             version="1.5",
@@ -51,6 +54,9 @@ with Client(vendor_key=None if key == "any" else key, app="Zeichnung \u00e4\u20a
         say("refused", why.code, why)
         sys.exit(2)
     say("granted", seat.id, json.dumps(dict(seat.options)))
+    say("feature", seat.feature)
+    if seat.paid:
+        say("paid", seat.paid.count, seat.paid.feature)
     seat.used()
     while not os.path.exists(stop):
         if seat.valid:

@@ -3,19 +3,25 @@
 #include <fstream>
 #include <iostream>
 #include <licraft.hpp>
+#include <sstream>
 
 int main(int, char **arguments) {
-    std::string key = arguments[2];
+    std::string feature, key = arguments[2];
     licraft::options with;
+    std::istringstream features(arguments[1]);
+    std::getline(features, feature, '/');
+    for (std::string other; std::getline(features, other, '/');) with.alternatives.push_back(other);
     with.count = 2;
     with.wait = std::chrono::seconds(std::stoi(arguments[3]));
     with.version = "1.5";
     with.settings["app"] = "Zeichnung \xc3\xa4\xe2\x82\xac";
     with.on_queued = [](int place) { std::cout << "queued " << place << std::endl; };
     try {
-        licraft::seat first(arguments[1], key == "any" ? licraft::trust_any_server : key, with);
+        licraft::seat first(feature, key == "any" ? licraft::trust_any_server : key, with);
         licraft::seat seat = std::move(first);
         std::cout << "granted " << seat.text("id") << " " << seat.text("options") << std::endl;
+        std::cout << "feature " << seat.feature() << std::endl;
+        if (auto paid = seat.paid()) std::cout << "paid " << paid.count << " " << paid.feature << std::endl;
         seat.idle(false);
         for (bool valid = true; !std::ifstream(arguments[4]);) {
             if ((valid = valid && seat))

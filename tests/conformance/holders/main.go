@@ -11,13 +11,15 @@ import (
 )
 
 func main() {
-	feature, key := os.Args[1], os.Args[2]
+	features := strings.Split(os.Args[1], "/")
+	feature, key := features[0], os.Args[2]
 	if key == "any" {
 		key = licraft.TrustAnyServer
 	}
 	wait, _ := time.ParseDuration(os.Args[3] + "s")
 	seat, err := licraft.Checkout(context.Background(), feature, key, &licraft.Options{
 		Count: 2, Wait: wait, Version: "1.5",
+		Alternatives: features[1:],
 		Settings:     map[string]string{"app": "Zeichnung \u00e4\u20ac"},
 		OnQueued:     func(place int) { fmt.Println("queued", place) },
 		OnResumed:    func() { fmt.Println("resumed") },
@@ -36,6 +38,10 @@ func main() {
 	}
 	defer seat.Close()
 	fmt.Println("granted", seat.Text("id", ""), seat.Text("options", ""))
+	fmt.Println("feature", seat.Feature())
+	if paid, ok := seat.Paid(""); ok {
+		fmt.Println("paid", paid.Count, paid.Feature)
+	}
 	seat.Idle(false)
 	for ; seat.Valid(); time.Sleep(100 * time.Millisecond) {
 		if _, err := os.Stat(os.Args[4]); err == nil {

@@ -4,9 +4,10 @@ import { existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { checkout, TRUST_ANY_SERVER } from 'licraft';
 
-const [feature, key, wait, stop] = process.argv.slice(2);
+const [features, key, wait, stop] = process.argv.slice(2);
+const [feature, ...alternatives] = features.split('/');
 const seat = await checkout(feature, key === 'any' ? TRUST_ANY_SERVER : key, {
-  count: 2, wait: wait * 1000, app: 'Zeichnung \u00e4\u20ac',
+  alternatives, count: 2, wait: wait * 1000, app: 'Zeichnung \u00e4\u20ac',
   version: 1.5, // A number where a text belongs must do no harm.
   onQueued: (place) => console.log(`queued ${place}`),
 }).catch((why) => {
@@ -22,6 +23,9 @@ seat.on('lost', (why) => {
   process.exit(3);
 });
 console.log(`granted ${seat.text('id')} ${seat.text('options')}`);
+console.log(`feature ${seat.feature}`);
+const paid = seat.paid();
+if (paid) console.log(`paid ${paid.count} ${paid.feature}`);
 seat.idle(false);
 for (let valid = true; !existsSync(stop); await sleep(100)) {
   valid &&= await seat.ensureAsync().then(() => true, () => false);

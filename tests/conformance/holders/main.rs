@@ -1,6 +1,6 @@
 // holder.py in Rust.
 
-use licraft::{Event, Options};
+use licraft::{Event, Options, Request};
 use std::{path::Path, process::exit, time::Duration};
 
 fn main() {
@@ -13,11 +13,25 @@ fn main() {
         settings: &[("app", "Zeichnung \u{e4}\u{20ac}")],
         on_queued: &|place| println!("queued {place}"),
     };
-    let seat = with.checkout(&arguments[1], key).unwrap_or_else(|why| {
+    let features: Vec<&str> = arguments[1].split('/').collect();
+    let result = match features[..] {
+        [feature] => with.checkout(feature, key),
+        _ => Request::new(features[0], key)
+            .alternatives(&features[1..])
+            .count(with.count)
+            .wait(with.wait)
+            .on_queued(|place| println!("queued {place}"))
+            .checkout(),
+    };
+    let seat = result.unwrap_or_else(|why| {
         println!("refused {:?} {why}", why.code);
         exit(2)
     });
     println!("granted {} {}", seat.text("id", None).unwrap(), seat.text("options", None).unwrap());
+    println!("feature {}", seat.feature());
+    if let Some(paid) = seat.paid(None) {
+        println!("paid {} {}", paid.count, paid.feature);
+    }
     seat.idle(false);
     if let Some(text) = seat.ca_warning() {
         println!("ca expiring {text}");
