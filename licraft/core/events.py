@@ -76,6 +76,8 @@ class SeatsBorrowed:
     reason: str
     source: str
     count: int
+    has_surplus: bool = False
+    """Whether that is more than its waiting requests needed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -316,3 +316,16 @@ async def test_a_borrow_that_a_snapshot_shows_as_exhausted_is_withdrawn_with_its
         assert (await asked).code == "no_seats"
         await pool.advance(1.0)
         assert not pool.server("alpha").state.table.features["cad"].pending
+
+
+@pytest.mark.parametrize("first", ["alpha", "beta", "gamma"])
+@pytest.mark.parametrize("seats", [1, 8])
+async def test_a_request_gets_seats_that_are_on_their_way_to_a_server_as_a_reserve(first, seats):
+    """The first server goes on borrowing after its grant, to get below its threshold."""
+    for delay_ms in range(0, 30, 5):
+        for second in sorted({"alpha", "beta", "gamma"} - {first}):
+            async with InProcessPool(3, seed=delay_ms) as pool:
+                await pool.install({"cad": 3 * seats})
+                await must_checkout(pool, first, 2 * seats)
+                await pool.advance(delay_ms / 1000)
+                await must_checkout(pool, second, seats)

@@ -211,12 +211,15 @@ def _transfer_seats_to_borrower(
     if not count:
         return 0
     seats.move(giver, pending.server, count)
+    has_surplus = count > pending.need
     pending.want -= count
     pending.need = max(0, pending.need - count)
     pending.got[source] = pending.got.get(source, 0) + count
     events.append(AllocationsChanged(seats.feature))
     events.append(
-        SeatsBorrowed(seats.feature, pending.server, pending.id, pending.reason, source, count)
+        SeatsBorrowed(
+            seats.feature, pending.server, pending.id, pending.reason, source, count, has_surplus
+        )
     )
     if not pending.want:
         close_borrow(seats, pending, events)

@@ -105,10 +105,12 @@ class Borrower:
             self.borrow_if_needed(queue, queue.borrow_reason)
 
     def on_seats_borrowed(self, event: SeatsBorrowed) -> None:
-        """Record seats that this server has just borrowed, before they are granted to clients."""
-        if event.server != self._context.name:
-            return
+        """Record seats that a server has just borrowed, before they are granted to clients."""
         queue = self._grants.queue(event.feature)
+        if event.server != self._context.name:
+            if event.has_surplus and queue.borrow is not None:
+                queue.borrow.may_miss_seats = True
+            return
         queue.borrowed[event.source] += event.count
         queue.received += event.count
         queue.received_s = self._context.now()
@@ -155,7 +157,8 @@ class Borrower:
         elsewhere = min(seats.deployed - seats.commuters - allocation, room)
         alone = elsewhere <= 0 and len(self._grants.state.servers) == 1
         cannot = seats.status is not CodeStatus.VALID or seats.excess_seats or room <= 0 or alone
-        if cannot or elsewhere <= 0:
+        # Seats that are set aside here may be about to become another server's unused seats.
+        if cannot or (elsewhere <= 0 and not queue.set_aside):
             self._grants.waiting.deny_overdue(queue, lambda waiter: waiter.timeouts.deadline_s)
         if cannot:
             queue.not_yet_borrowed_for.clear()
@@ -216,7 +219,11 @@ class Borrower:
         if self._find_pending_borrow(queue, borrow) is None:
             queue.borrow = None
         self._grants.serve_queue(queue)
-        if exhausted:
+        missed_seats = exhausted and borrow.may_miss_seats and bool(queue.ready)
+        queue.is_search_repeated = missed_seats and not queue.is_search_repeated
+        if queue.is_search_repeated:
+            queue.not_yet_borrowed_for.update(queue.ready)
+        elif exhausted:
             # A threshold borrow asks only for spare seats. A borrow for a new request asks for all
             # unused seats and may still succeed, so it need not back off.
             queue.threshold_backoff_until_s = now + self._grants.state.lease_s

@@ -33,6 +33,8 @@ class LocalBorrow:
     """Whether the leader is still searching for seats. After that, the borrow gets seats as they
     are freed.
     """
+    may_miss_seats: bool = False
+    """Whether a peer received unused seats during the search, perhaps after it had been asked."""
 
 
 @dataclass(slots=True)
@@ -65,6 +67,8 @@ class FeatureQueue:
     set_aside: int = 0
     """The seats promised to other servers or to requests, pending the commit of a command."""
     borrow: LocalBorrow | None = None
+    is_search_repeated: bool = False
+    """Whether the latest search is the second for its requests. There is no third."""
     request_backoff_until_s: float = 0.0
     """The earliest time for another borrow on behalf of requests, after a search found too few
     seats.
