@@ -4,8 +4,9 @@ from simulation.client_mutations import CLIENT_MUTANTS, TABLE_MUTANTS
 from simulation.mutation import Mutation
 from simulation.mutations import SERVER_MUTANTS
 from simulation.site_mutations import SITE_MUTANTS
+from simulation.token_mutations import TOKEN_MUTANTS
 
-MUTATIONS = [*SERVER_MUTANTS, *TABLE_MUTANTS, *CLIENT_MUTANTS, *SITE_MUTANTS]
+MUTATIONS = [*SERVER_MUTANTS, *TABLE_MUTANTS, *CLIENT_MUTANTS, *SITE_MUTANTS, *TOKEN_MUTANTS]
 
 
 def table() -> str:

@@ -4,7 +4,11 @@ import random
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 
+from support.token_model import Code, Use, find_code
+
+from licraft.schema.checkouts import ClientInfo
 from licraft.testing.clock import ManualClock
 from simulation.liveness import Liveness
 from simulation.randomness import waiting_s
@@ -16,6 +20,11 @@ def user_of(name: str) -> str:
     """Return the user for a client name or a request id. All clients belong to a few users."""
     number = name.partition(".")[0].lstrip("c")
     return f"u{int(number) % _USERS}" if number.isdecimal() else name
+
+
+def host_of(name: str) -> str:
+    """Return the host for a client name. Each user works on two hosts."""
+    return f"ws{int(name.lstrip('c')) // _USERS % 2}"
 
 
 @dataclass(slots=True)
@@ -52,7 +61,17 @@ class ClientBehavior:
     balanced: bool = False
     burst_s: float = 0.0
     begin_s: float = 0.0
+    prices: tuple[Code, ...] = ()
     _begun: bool = False
+
+    def identify(self, name: str) -> ClientInfo:
+        """Return the identity of the client with this name. Only leveling needs a host."""
+        return ClientInfo(id=name, user=user_of(name), host=host_of(name) if self.prices else "")
+
+    def describe_use(self, name: str, feature: str, count: int, paid: Any) -> Use:
+        """Describe for the token model what a client was granted. `paid` is from the response."""
+        code = find_code(self.prices, feature, paid.feature if paid else None)
+        return Use(code, count, user_of(name), host_of(name))
 
     def behave(self):
         """Act like the real client from now on: never sleep, renew early, and retry quickly."""

@@ -15,13 +15,11 @@ from licraft.schema.checkouts import (
     CheckoutRequest,
     CheckoutsAnswer,
     CheckoutsRequest,
-    ClientInfo,
     HeartbeatAnswer,
     HeartbeatRequest,
     HeartbeatResult,
 )
 from licraft.schema.problems import Problem
-from simulation.client_behavior import user_of
 from simulation.holders import Hold, SafetyBroken
 from simulation.network import NoAnswer
 from simulation.randomness import waiting_s
@@ -36,12 +34,12 @@ class Client(SeatUser):
     def __init__(self, name: str, *more: Any):
         super().__init__(name, *more)
         self._home = self._random.choice(self._network.pool.names)
-        self._who = ClientInfo(id=name, user=user_of(name))
+        self._who = self.habits.identify(name)
 
     async def _run(self, features: list[str]):
         rng = self._random
         if self.habits.batches and rng.random() < self.habits.batches:
-            if together := await self._checkout_all(features):
+            if together := await self._checkout_all(self._choose_some(features)):
                 await self._hold_seats(together)
             return
         holds = dict[str, Hold]()  # A repeated request yields the same checkout.
@@ -74,6 +72,9 @@ class Client(SeatUser):
             id=f"{self.name}.{self._number}",
             client=self._who,
         )
+        if self.habits.prices and rng.random() < 0.2:
+            other = rng.choice(self.habits.prices).feature
+            request = request if other == feature else replace(request, alternatives=[other])
         if self.habits.reuses and rng.random() < self.habits.reuses:
             # No client may do so: another request, under the id of an earlier one.
             request = replace(request, id=f"{self.name}.{rng.randint(1, self._number)}")
@@ -132,7 +133,7 @@ class Client(SeatUser):
         """Check out a seat for the next job in place of one that is no longer used."""
         self._number += 1
         request = CheckoutRequest(
-            self._random.choice((old.feature, old.feature, "cad")),
+            self._random.choice((old.use.code.feature, old.use.code.feature, "cad")),
             id=f"{self.name}.{self._number}",
             client=self._who,
             instead_of=old.token,
@@ -160,7 +161,9 @@ class Client(SeatUser):
     async def _replace_expired(self, over: list[Hold]) -> list[Hold]:
         """Check out new seats in place of expired ones."""
         taken = [
-            await self._checkout(hold.feature) for hold in over if hold.tenure.reason != "removed"
+            await self._checkout(hold.use.code.feature)
+            for hold in over
+            if hold.tenure.reason != "removed"
         ]
         self.habits.tallies["new seats"] += len(taken) - taken.count(None)
         return [hold for hold in taken if hold is not None]
@@ -168,8 +171,7 @@ class Client(SeatUser):
     def _granted(self, answer: Authorization, server: str, sent_s: float) -> Hold:
         hold = Hold(
             answer.id,
-            answer.feature,
-            answer.count,
+            self.habits.describe_use(self.name, answer.feature, answer.count, answer.paid),
             self.habits.clock,
             SeatValidity(sent_s, answer.ttl).as_of(self._now()),
             answer.token,

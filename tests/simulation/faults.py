@@ -25,6 +25,7 @@ from simulation.machines import MachineFaults
 from simulation.membership import Membership
 from simulation.network import FaultRates, Network
 from simulation.plan import FAULTS, Plan
+from simulation.prices import vary_prices
 from simulation.race_faults import RaceFaults
 from simulation.randomness import waiting_s
 from simulation.trace import Trace
@@ -455,7 +456,8 @@ class FaultInjector:
         """The text of a newer license: more seats of each feature, or fewer."""
         features = self.plan.features
         most = {feature: max(20, count + count // 4) for feature, count in features.items()}
-        return self.pool.license_text({f: self.rng.randint(1, most[f]) for f in features})
+        counts = {f: self.rng.randint(1, most[f]) for f in features}
+        return self.pool.license_text(counts, prices=vary_prices(self.plan.prices, self.rng))
 
     def kill(self, name: str):
         """Kill a server's process, and save a copy of its ledger file to restore later."""

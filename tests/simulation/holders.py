@@ -4,6 +4,8 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Protocol
 
+from support.token_model import Use
+
 from licraft.client.validity import SeatValidity
 from licraft.testing.clock import ManualClock
 
@@ -12,8 +14,24 @@ class SafetyBroken(AssertionError):
     """Holders rely on more seats than the license grants, or two servers differ."""
 
 
+class SeatsOfUse:
+    """Derives from `use` the seats that a checkout takes from its server's allocation."""
+
+    use: Use
+
+    @property
+    def feature(self) -> str:
+        """The counted feature."""
+        return self.use.code.counted_feature
+
+    @property
+    def count(self) -> int:
+        """How many seats at least. The units of a leveled checkout belong to its group."""
+        return 0 if self.use.code.level else self.use.code.units_for(self.use.seats)
+
+
 @dataclass(slots=True)
-class Hold:
+class Hold(SeatsOfUse):
     """Seats that a client relies on while they are valid.
 
     `wanted` is true until the holder is done with them. `due_s` is the time of the next heartbeat
@@ -22,8 +40,7 @@ class Hold:
     """
 
     id: str
-    feature: str
-    count: int
+    use: Use
     clock: ManualClock
     tenure: SeatValidity
     token: str
@@ -57,8 +74,13 @@ class HeldSeats(Protocol):
         ...
 
     @property
+    def use(self) -> Use:
+        """What the holder asked for, and the license code that paid for it."""
+        ...
+
+    @property
     def feature(self) -> str:
-        """The licensed feature."""
+        """The counted feature."""
         ...
 
     @property

@@ -6,10 +6,10 @@ from typing import Any
 from licraft.client.validity import SeatValidity
 from licraft.core.pool_held_seats import booked_seats_id
 from licraft.schema.bookings import BookingChange, BookingEnd, BookingRequest, BookingView
-from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequest, ClientInfo
-from simulation.client_behavior import user_of
+from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequest
 from simulation.holders import Hold
 from simulation.network import NoAnswer
+from simulation.prices import unleveled
 from simulation.seat_user import SeatUser
 
 LASTS_S = 90.0
@@ -23,12 +23,13 @@ class Job(SeatUser):
 
     def __init__(self, name: str, *more: Any):
         super().__init__(name, *more)
-        self._who = ClientInfo(id=name, user=user_of(name))
+        self._who = self.habits.identify(name)
 
     async def _run(self, features: list[str]):
         rng, clock, tallies = self._random, self.habits.clock, self.habits.tallies
         self._number += 1
         job = f"{self.name}.{self._number}"
+        features = self._choose_some(features)
         wish = {feature: rng.randint(1, 2) for feature in features}
         request = BookingRequest(job, wish, LASTS_S, client=self._who)
         sent_s, answer = await self._request_any_server("book", request)
@@ -37,13 +38,7 @@ class Job(SeatUser):
         tallies["booked"] += 1
         self.habits.tell(self.name, f"has booked {wish}")
         tenure = SeatValidity(sent_s, LASTS_S).as_of(clock.now())
-        holds = [
-            Hold(booked_seats_id(job, feature), feature, count, clock, tenure, "", "", "")
-            for feature, count in wish.items()
-        ]
-        for hold in holds:
-            self._holders.add(hold)
-        self._gained()
+        holds = self._rely_on(job, answer, tenure)
         if self._number % 2:
             holds += await self._book_more(job, wish, tenure)
         for number in range(rng.randint(0, 3)):
@@ -56,16 +51,24 @@ class Job(SeatUser):
 
     async def _book_more(self, job: str, wish: dict[str, int], tenure: SeatValidity) -> list[Hold]:
         """Add one seat of a feature to the booking."""
-        feature, clock = min(wish), self.habits.clock
+        feature = min(wish)
         change = BookingChange({feature: wish[feature] + 1}, client=self._who)
         _, answer = await self._request_any_server("change_booking", job, change)
         if not isinstance(answer, BookingView):
             return []
         self.habits.tallies["booked more"] += 1
-        id = f"{booked_seats_id(job, feature)}+1"
-        more = Hold(id, feature, 1, clock, tenure.as_of(clock.now()), "", "", "")
-        self._holders.add(more)
-        return [more]
+        return self._rely_on(job, answer, tenure)
+
+    def _rely_on(self, job: str, booking: BookingView, tenure: SeatValidity) -> list[Hold]:
+        """Rely on all seats of a booking, in place of any that it had before."""
+        clock, holds = self.habits.clock, []
+        for each in booking.features:
+            use = unleveled(self.habits.describe_use(self.name, each.name, each.count, each.paid))
+            id = booked_seats_id(job, each.name)
+            holds.append(Hold(id, use, clock, tenure.as_of(clock.now()), "", "", ""))
+            self._holders.add(holds[-1])
+        self._gained()
+        return holds
 
     async def _step(self, job: str, number: int, feature: str):
         """Run a job step that uses a booked seat on any server."""

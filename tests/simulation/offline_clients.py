@@ -5,11 +5,10 @@ from typing import Any
 
 from licraft.client.validity import SeatValidity
 from licraft.offline.ticket import parse_ticket
-from licraft.schema.checkouts import ClientInfo
 from licraft.schema.offline import OfflineRequest, OfflineReturn, OfflineSeat
-from simulation.client_behavior import user_of
 from simulation.holders import Hold
 from simulation.network import NoAnswer
+from simulation.prices import unleveled
 from simulation.randomness import waiting_s
 from simulation.seat_user import SeatUser
 
@@ -30,14 +29,15 @@ class OfflineClient(SeatUser):
             f"{self.name}.{self._number}",
             MACHINE,
             seconds=rng.choice(TIMES_S),
-            client=ClientInfo(id=self.name, user=user_of(self.name)),
+            client=self.habits.identify(self.name),
         )
         sent_s, answer = await self._request_any_server("take_offline", request)
         if not isinstance(answer, OfflineSeat):
             return
         ticket, _, _ = parse_ticket(answer.ticket)
         tenure = SeatValidity(sent_s, ticket.until - ticket.taken).as_of(clock.now())
-        hold = Hold(answer.id, feature, 1, clock, tenure, "", "", "")
+        use = unleveled(self.habits.describe_use(self.name, feature, 1, answer.paid))
+        hold = Hold(answer.id, use, clock, tenure, "", "", "")
         tallies["taken offline"] += 1
         self.habits.tell(self.name, f"takes 1 of {feature} offline: {answer.id}")
         self._holders.add(hold)

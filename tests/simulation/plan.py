@@ -2,8 +2,10 @@
 
 import math
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
+
+from support.token_model import Code
 
 from licraft.testing.pool import NAMES
 
@@ -61,6 +63,22 @@ EMPTYING: dict[str, Any] = {
     "records": ("kept", "kept", "kept", "torn"),
 }
 
+# Every kind of price, and too few units for all clients.
+TOKENS: dict[str, Any] = {
+    "features": {"units": 36, "suite": 3, "cad": 2},
+    "prices": (
+        Code("draw", None, "units", 2),
+        Code("solve", 5, "units", "1:0,2:4,4:7"),
+        Code("view", None, "units", 1, "user,host"),
+        Code("mesh", 6, "units", "3:5", "user,host"),
+        Code("batch", None, "units", "1:3,2:5,4:6,6:8", "user,host", add_up=True),
+        Code("cad", 4, "suite", 1, "user"),
+        Code("cad", None, "units", 3, "user", order=2),
+    ),
+    "batches": 0.15,
+    "revives": False,
+}
+
 
 @dataclass(frozen=True, slots=True)
 class Plan:
@@ -85,6 +103,9 @@ class Plan:
     Client types: `programs` clients use the real client library, `travellers` check out seats for
     offline use, and `jobs` book seats. Each user may have `limit` seats of a feature (0:
     unlimited).
+
+    Tokens: `prices` are price codes that are paid with `features`. Each user may have the number in
+    `token_limits` of a product or a counted feature.
 
     Faults: `calm_s` is the mean time between faults, and `faults` lists their names (empty: all).
     `records` lists what can happen to a ledger file. An administrator makes a change every
@@ -140,6 +161,13 @@ class Plan:
     balanced: bool = False
     limit: int = 0
     shares: bool = False
+    prices: tuple[Code, ...] = ()
+    token_limits: dict[str, int] = field(default_factory=dict)
+
+    @property
+    def requested_features(self) -> list[str]:
+        """The features that clients ask for."""
+        return sorted({*self.features, *(code.feature for code in self.prices)})
 
 
 def plan(seed: int, **changes: Any) -> Plan:

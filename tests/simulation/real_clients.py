@@ -11,6 +11,8 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
+from support.token_model import Use
+
 from licraft.client.async_client import AsyncClient, AsyncSeat
 from licraft.client.heartbeat_timing import MAX_RETRY_S
 from licraft.client.seats import HeldCheckout
@@ -19,6 +21,8 @@ from licraft.client.transport import ReceivedResponse, SingleServerLatch
 from licraft.client.validity import SeatState, SeatValidity
 from licraft.errors import LicraftError
 from licraft.testing.clock import ManualClock
+from simulation.client_behavior import ClientBehavior, host_of, user_of
+from simulation.holders import SeatsOfUse
 from simulation.network import Network, NoAnswer, Passed, Refused, Reset
 from simulation.randomness import waiting_s
 from simulation.seat_user import SeatUser
@@ -27,19 +31,25 @@ READ_S = 5.0
 LOOK_S = 5.0
 
 
-class Seat:
+class Seat(SeatsOfUse):
     """The checkers' view of a seat whose validity the real client decides.
 
     `wanted` is true until the application is done with it. A killed application relies on nothing.
     """
 
-    def __init__(self, seat: AsyncSeat, clock: ManualClock, way: SimulatedTransport):
+    def __init__(self, seat: AsyncSeat, habits: ClientBehavior, way: SimulatedTransport):
         self.seat = seat
         self.way = way
-        self.clock = clock
+        self.clock = habits.clock
         self.wanted = True
         self.killed = False
-        self.feature, self.count = seat.feature, seat.count
+        self._habits = habits
+
+    @property
+    def use(self) -> Use:
+        """What it has now. Seats that replace expired ones may be paid in another way."""
+        seat = self.seat
+        return self._habits.describe_use(self.way.name, seat.feature, seat.count, seat.paid)
 
     @property
     def id(self) -> str:
@@ -151,7 +161,9 @@ class SimulatedTransport:
         """There is nothing to close."""
 
 
-def create_client(way: SimulatedTransport, urls: Sequence[str]) -> AsyncClient:
+def create_client(
+    way: SimulatedTransport, urls: Sequence[str], user: str = "", host: str = "host"
+) -> AsyncClient:
     """Return a real client that uses the given simulated transport."""
     with (
         patch("licraft.client.async_client.Transport", lambda *_: way),
@@ -159,8 +171,8 @@ def create_client(way: SimulatedTransport, urls: Sequence[str]) -> AsyncClient:
     ):
         return AsyncClient(
             urls,
-            user=way.name,
-            host="host",
+            user=user or way.name,
+            host=host,
             app="app",
             clock=way.clock.now,
             read_timeout_s=READ_S,
@@ -217,9 +229,9 @@ class Application(SeatUser):
     def _client(self) -> AsyncClient:
         urls = [f"http://{name}.invalid:7700" for name in self._network.pool.names]
         self._random.shuffle(urls)
-        return create_client(
-            SimulatedTransport(self.name, self._network, self.habits.clock, self._renewed), urls
-        )
+        way = SimulatedTransport(self.name, self._network, self.habits.clock, self._renewed)
+        who = (user_of(self.name), host_of(self.name)) if self.habits.prices else ()
+        return create_client(way, urls, *who)
 
     async def _checkout(self, client: AsyncClient, feature: str):
         rng, tallies = self._random, self.habits.tallies
@@ -228,7 +240,7 @@ class Application(SeatUser):
         grace_s = rng.choice((0.0, self._network.pool.ttl_s)) if self.habits.sleeps else 0.0
         try:
             taken = await client.checkout(feature, count, wait=wait_s, grace=grace_s)
-            seat = Seat(taken, self.habits.clock, client._transport)
+            seat = Seat(taken, self.habits, client._transport)
         except LicraftError as refused:
             tallies[getattr(refused, "code", None) or type(refused).__name__] += 1
             return

@@ -38,6 +38,7 @@ from simulation.liveness import Liveness
 from simulation.network import Network
 from simulation.offline_clients import OfflineClient
 from simulation.plan import FAULTS, Plan, clock_rate, plan, storm
+from simulation.prices import as_price_codes, write_policy
 from simulation.randomness import seeded
 from simulation.real_clients import Application
 from simulation.settling import Settling
@@ -100,6 +101,8 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
             run.upgrades.knows if chosen.upgrades else None,
             doubts=not chosen.expires,
             limit=chosen.limit,
+            prices=chosen.prices,
+            token_limits=chosen.token_limits,
         )
         run.told = checker.told
         tallies = checker.seen.counts
@@ -107,11 +110,16 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         pool.log.on_proposed = _each(checker.seen.proposed, run.proposed)
         if chosen.expires:
             _near_midnight(pool, chosen, rng)
-        await pool.install(chosen.features, expires=TODAY if chosen.expires else None)
-        if chosen.limit:
-            text = LIMIT.format(chosen.limit)
+        prices = as_price_codes(chosen.prices)
+        await pool.install(
+            chosen.features, expires=TODAY if chosen.expires else None, prices=prices
+        )
+        if chosen.limit or chosen.token_limits:
+            text = LIMIT.format(chosen.limit) if chosen.limit else write_policy(chosen.token_limits)
             await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
-        if chosen.shares:  # These clients start at once, perhaps before a server has the policy.
+        if (
+            chosen.shares or chosen.token_limits
+        ):  # Clients may start before a server has the policy.
             servers = [pool.server(name) for name in pool.running]
             await pool.until(lambda: all(s.state.policy.number for s in servers), "a policy")
         liveness = Liveness(pool, network, tallies) if chosen.raft and chosen.programs else None
@@ -127,7 +135,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
             for n in range(chosen.clients)
         ]
         settling = Settling(chosen, pool, network, holders)
-        lives = [loop.create_task(c.live(sorted(chosen.features))) for c in clients]
+        lives = [loop.create_task(c.live(chosen.requested_features)) for c in clients]
         for life in lives:
             life.add_done_callback(checker.lived)
         trouble = loop.create_task(run.inject_faults())
@@ -249,6 +257,7 @@ def _habits(
         balanced=chosen.balanced,
         burst_s=chosen.burst_s,
         begin_s=chosen.begin_s,
+        prices=chosen.prices,
     )
 
 

@@ -8,7 +8,18 @@ import random
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from simulation.plan import EMPTYING, FAULTS, FULL, HALF_ALIVE, MACHINES, MOVING, Plan, plan, storm
+from simulation.plan import (
+    EMPTYING,
+    FAULTS,
+    FULL,
+    HALF_ALIVE,
+    MACHINES,
+    MOVING,
+    TOKENS,
+    Plan,
+    plan,
+    storm,
+)
 
 Changes = Mapping[str, Any]
 
@@ -231,6 +242,28 @@ def ruled(rng: random.Random) -> Changes:
     }
 
 
+def tokens(rng: random.Random) -> Changes:
+    """Products are paid with units, by all kinds of clients, and prices and licenses change."""
+    return {
+        **FULL,
+        **QUICK,
+        **TOKENS,
+        "ttl_s": rng.choice((12.0, 12.0, 30.0)),
+        "servers": rng.choice((2, 3, 3, 3, 5)),
+        "faults": (*FAULTS, *MACHINES, *HALF_ALIVE, *MOVING["faults"], "license"),
+        "token_limits": rng.choice(({}, {"draw": 3, "batch": 4, "units": 14})),
+        "stays": (0.2, 1.0, 5.0),
+        "programs": 6,
+        "travellers": 2,
+        "jobs": 1,
+        "sleeps": rng.choice((0.0, 0.1)),
+        "forwards": rng.random() < 0.5,
+        "balanced": rng.random() < 0.3,
+        "calm_s": rng.choice((5.0, 15.0)),
+        "duration_s": SHORT_S,
+    }
+
+
 def limping(rng: random.Random) -> Changes:
     """A minority has gray failures while no seat is free. No real client may lose a seat."""
     clients = rng.randint(10, 25)
@@ -273,7 +306,7 @@ def usual(rng: random.Random) -> Changes:
 _MADE = (usual, office, night, bursts, trickle, full, unruly, moving, emptying, limping)
 _MADE_TOO = (stormy, governed, replacing, upgrading, expiring, sleeping, batches, ruled, scripted)
 SCENARIOS: Mapping[str, Callable[[random.Random], Changes]] = {
-    made.__name__: made for made in (*_MADE, *_MADE_TOO, balanced, limited)
+    made.__name__: made for made in (*_MADE, *_MADE_TOO, balanced, limited, tokens)
 }
 _OFTEN = ("usual", "usual", "night", "night", "night", "office", "trickle", "full", "limping")
 _SELDOM = ("bursts", "unruly", "moving", "emptying", "stormy")

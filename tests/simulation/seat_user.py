@@ -39,6 +39,10 @@ class SeatUser(ABC):
             self.idle = False
             await self._run(features)
 
+    def _choose_some(self, features: list[str]) -> list[str]:
+        """Return the features to request together. All products at once would never fit."""
+        return self._random.sample(features, 2) if self.habits.prices else features
+
     @abstractmethod
     async def _run(self, features: list[str]):
         """Run one session."""

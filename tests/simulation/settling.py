@@ -95,6 +95,13 @@ class Settling:
         for job in list(server.state.bookings):
             await server.clients.bookings.end(job)
         await pool.until(lambda: not self._in_use(), "all seats come back", calm_s)
+        if self.plan.prices:
+            servers = [pool.server(name) for name in pool.names]
+            await pool.until(
+                lambda: not any(s.state.rights.held or s.state.rights.groups for s in servers),
+                "no cap or group counts a checkout",
+                calm_s,
+            )
         await pool.until(lambda: not self._busy(), "every borrow ends, nothing is over", calm_s)
         for name in pool.names:
             for feature in sorted(self._table()):

@@ -53,7 +53,7 @@ def _smaller(plan: Plan) -> Iterator[Plan]:
         yield replace(plan, faults=faults[middle:])
         for fault in faults:
             yield replace(plan, faults=tuple(other for other in faults if other != fault))
-    if len(plan.features) > 1:
+    if len(plan.features) > 1 and not plan.prices:
         first = next(iter(plan.features))
         yield replace(plan, features={first: plan.features[first]})
     calm = replace(plan, naps=0.0, hedges=0.0, wanders=0.0)

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Any
 
 from support.next_release import NEXT, Note
+from support.token_model import Code, Use
 
 from licraft.client.validity import SeatValidity
 from licraft.core.allocation_table import AllocationTable, FeatureSeats, PendingBorrow
@@ -155,9 +156,8 @@ def test_over_issue_is_detected_while_the_seats_are_relied_on():
     assert checker.check(entry(state(table=table), 32)) == ""
 
     def hold(id: str, count: int) -> str:
-        relied = Hold(
-            id, "cad", count, clock, SeatValidity(clock.now(), 60.0), "", "alpha", "alpha"
-        )
+        use = Use(Code("cad"), count)
+        relied = Hold(id, use, clock, SeatValidity(clock.now(), 60.0), "", "alpha", "alpha")
         holders.add(relied)
         return checker.now()
 

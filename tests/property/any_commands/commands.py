@@ -17,6 +17,7 @@ from licraft.core import commands as site
 from licraft.core.allocation_table import AllocationTable, FeatureSeats, PendingBorrow
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.ldap_groups import LdapGroupStatus, LdapSync
+from licraft.core.leveling import make_member
 from licraft.core.license import LicenseCode, LicenseFile
 from licraft.core.policy import PolicyFile
 from licraft.core.pool_held_seats import (
@@ -26,8 +27,10 @@ from licraft.core.pool_held_seats import (
     JobStepSeats,
     PoolHeldSeats,
     booked_seats_id,
+    job_of_checkout,
     job_step_checkout_id,
 )
+from licraft.core.prices import PRICES_SINCE, Price, Product, ProductClaim, ProductDemand
 from licraft.core.state import PoolState, ServerState
 
 T = TypeVar("T")
@@ -38,6 +41,11 @@ CLIENT = ClientIdentity("c", "ann", "ws1", 1, "cad")
 BEGIN_S = 1_800_000_000
 FIRST_DAY = date(2027, 1, 15)
 """The day of `BEGIN_S`."""
+PRICES = (
+    Price("cad", 1),
+    Price("cad", 0, ((1, 0), (4, 2))),
+    Price("cad", 0, ((2, 1), (5, 3)), add_up=True),
+)
 DAY_S = 86_400
 
 
@@ -137,6 +145,23 @@ class Scene:
         return self.one_of((), ("a",), ("a", "b"))
 
     @property
+    def product(self) -> Product | None:
+        """Return the label of a checkout that was paid with units, if the pool supports prices."""
+        if self.state.version < PRICES_SINCE or self.random.random() < 0.6:
+            return None
+        return Product("mesh", self.few, self.random.random() < 0.3)
+
+    @property
+    def product_demand(self) -> ProductDemand | None:
+        """Return the claim for a product, which may have a cap and be leveled."""
+        if self.state.version < PRICES_SINCE or self.random.random() < 0.3:
+            return None
+        claim, group = ProductClaim("mesh", self.few), self.one_of("", "ann", "ann", "bob")
+        if group:
+            claim = make_member("mesh", self.few, self.pick(PRICES), group)
+        return ProductDemand(claim, cap=self.one_of(None, 6), owner=(group, ""))
+
+    @property
     def saved(self) -> PoolState:
         """Return the backup of a pool with offline and booked seats."""
         kept = PoolHeldSeats(
@@ -216,6 +241,10 @@ def _lend(s: Scene) -> site.LendBooked:
         for feature in booking.features
     ]
     id, feature = s.pick(held, (s.id, s.feature))
+    kept = s.state.kept.get(booked_seats_id(job_of_checkout(id), feature))
+    if kept is not None and kept.product is not None:
+        product = kept.product._replace(seats=1)
+        return site.LendBooked(s.server.name, id, kept.feature, 1, CLIENT, product)
     return site.LendBooked(s.server.name, id, feature, 1, CLIENT)
 
 
@@ -316,6 +345,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.other.name,
         s.other.incarnation,
         s.seldom,
+        product=step[2].product or s.product,
     ),
     core.Adopt: lambda s: core.Adopt(
         (step := s.lent)[0],
@@ -325,6 +355,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         (down := s.pick([d for d in s.state.servers.values() if d.down_index], s.silent)).name,
         down.down_index,
         s.server.name,
+        step[2].product or s.product,
     ),
     core.ForgetMoves: lambda s: core.ForgetMoves(s.random.randint(0, s.state.index)),
     # The license and the clock
@@ -409,9 +440,15 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of((), (("b", 1),)),
         s.one_of("", s.id),
         s.one_of(None, 2),
+        sequence=s.state.license.sequence,
+        product=s.product_demand,
     ),
     site.NoteRights: lambda s: site.NoteRights(
-        s.server.name, s.state.rights.begun, ((s.id, s.feature, s.few, s.keys),), s.often
+        s.server.name,
+        s.state.rights.begun,
+        ((id := s.id, s.feature, s.few * s.often, s.keys),),
+        s.often,
+        products={id: demand.claim} if (demand := s.product_demand) else {},
     ),
     site.EndRights: lambda s: site.EndRights(s.server.name, (s.id, s.id)),
     # Pool-held seats
@@ -425,6 +462,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         "lap7",
         s.one_of("", "group"),
         s.one_of(None, 2),
+        product=s.product,
     ),
     site.ExtendKept: lambda s: site.ExtendKept(s.away, s.until_s),
     site.EndKept: lambda s: site.EndKept(
@@ -440,6 +478,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         CLIENT,
         s.one_of(10, DAY_S),
         s.job in s.state.bookings,
+        {f"{s.new}.{s.feature}": product} if (product := s.product) else {},
     ),
     site.ChangeBooking: _change,
     site.EndBooking: lambda s: site.EndBooking(s.job, s.pick(HoldEndReason)),

@@ -4,7 +4,9 @@ The first violation ends the run.
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+
+from support.token_model import Code
 
 from licraft.core.codec import decode_entry
 from licraft.core.commands import Command, RenewLease, unwrap_audited
@@ -22,6 +24,7 @@ from simulation.checkers.one_order import OneOrder
 from simulation.checkers.over_issue import OverIssue
 from simulation.checkers.own_seats import OwnSeats
 from simulation.checkers.releases import Releases
+from simulation.checkers.tokens import Tokens
 from simulation.checkers.true_time import TrueTime
 from simulation.coverage_counters import CoverageCounters
 from simulation.holders import Holders, SafetyBroken
@@ -43,11 +46,13 @@ class Checker:
         *,
         doubts: bool = False,
         limit: int = 0,
+        prices: Sequence[Code] = (),
+        token_limits: Mapping[str, int] | None = None,
     ):
         """`knows` maps each server to its command version during a rolling upgrade.
 
         `doubts` means that servers do not trust wall clock jumps immediately. `limit` is the quota
-        of seats for each user.
+        of seats for each user. `prices` and `token_limits` are those of the `Plan`.
         """
         self._pool = pool
         self._trace = trace or Trace()
@@ -58,6 +63,7 @@ class Checker:
         self.fault: SafetyBroken | None = None
         self._over_issue = OverIssue(holders, self.seen.counts)
         self._limits = Limits(holders, limit or 10**9)
+        self._tokens = Tokens(holders, self.seen.counts, prices, token_limits or {})
         self._acknowledged = Acknowledged()
         self._promises: tuple[InvariantChecker, ...] = (
             Conserved(),
@@ -71,6 +77,7 @@ class Checker:
             self._acknowledged,
             Releases(knows),
             *((self._limits,) if limit else ()),
+            *((self._tokens,) if prices else ()),
             *((TrueTime(pool),) if doubts else ()),
         )
 
@@ -94,7 +101,7 @@ class Checker:
 
     def holders(self):
         """Check the invariants after a holder has gained or renewed seats."""
-        if broken := self._over_issue.now() or self._limits.now():
+        if broken := self._over_issue.now() or self._limits.now() or self._tokens.now():
             self._record_violation(broken)
 
     def lived(self, life: asyncio.Task[None]):
