@@ -168,7 +168,7 @@ class FakeLicenseServer:
         # With these mocks, `GET /metrics` reports no servers and no features.
         self.engine = self.lease = self.state = self.grants = MagicMock()
         self.engine.status().syncs = None
-        self.access_rules = MagicMock()
+        self.access_rules = self.products = MagicMock()
         denials = MagicMock(list_recent=self.latest_denials)
         self.activity = SimpleNamespace(
             denials=denials,
