@@ -106,7 +106,7 @@ def add_product_seats(seats: Mapping[str, int], prices: Mapping[str, PriceCodes]
     Such a product gets the most seats that all licensed units could pay for.
     """
     affordable = {
-        product: sum(_count_affordable(price, seats.get(price.paid_with, 0)) for _, price in codes)
+        product: sum(count_affordable(price, seats.get(price.paid_with, 0)) for _, price in codes)
         for product, codes in prices.items()
         if not seats.get(product)
     }
@@ -122,7 +122,8 @@ def group_products(prices: Mapping[str, PriceCodes]) -> dict[str, list[str]]:
     return found
 
 
-def _count_affordable(price: Price, units: int) -> int:
+def count_affordable(price: Price, units: int) -> int:
+    """Return the most seats that `units` could pay for, in any number of checkouts."""
     steps = price.steps or ((1, price.per_seat),)
     most = max(seats * (units // cost) if cost else _UNLIMITED for seats, cost in steps)
     return min(most, price.cap or most)

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 
+from licraft.core.price_schedules import count_affordable
+from licraft.core.prices import Price
 from licraft.policies.affected_holders import CurrentHolder, find_affected_holders
 from licraft.policies.ldap_membership import LdapMembership
 from licraft.policies.lint import lint_policy
@@ -15,7 +17,7 @@ from licraft.policies.policy import Policy
 from licraft.policies.subjects import PolicyClient
 from licraft.schema.checkout_pagination import CheckoutPager
 from licraft.schema.events import LINGERING
-from licraft.schema.features import FeatureView
+from licraft.schema.features import FeatureView, ProductView
 from licraft.schema.policies import Doubt, PolicyPreview, RuleEffect
 from licraft.util.user_host_matching import canonical_host_names, canonical_user_names
 
@@ -31,7 +33,7 @@ def preview_policy(
 ) -> PolicyPreview:
     """Return a policy's likely mistakes, and the current holders whom each rule would affect.
 
-    `seats` and `products` are as for `lint_policy`. By default, only `features` are licensed.
+    `seats` and `products` are as for `lint_policy`. By default, they come from `features`.
     """
     ldap = LdapMembership()
     ldap.update(ldap_members or {})
@@ -46,7 +48,9 @@ def preview_policy(
             holders.append(CurrentHolder(product.feature, person, product.count, since))
     missing = [f"those at {name}" for name, time in sorted(listed.as_of.items()) if time is None]
     missing += dict.fromkeys(f"some of {query.feature}" for query in listed.truncated)
-    seats = seats or {view.feature: view.entitled for view in features}
+    if seats is None:
+        seats = _count_licensed_seats(features)
+        products = {view.feature: [each.name for each in view.products or ()] for view in features}
     return PolicyPreview(
         policy.number,
         [Doubt(doubt.line, doubt.detail) for doubt in lint_policy(policy, seats, products)],
@@ -56,6 +60,26 @@ def preview_policy(
             for rule, refused in find_affected_holders(policy, holders, at)
         ],
     )
+
+
+def _count_licensed_seats(features: Sequence[FeatureView]) -> dict[str, int]:
+    """Return the seats of each feature. A product without any gets what all units could pay for."""
+    own = {view.feature: view.entitled for view in features}
+    seats = dict(own)
+    for view in features:
+        for product in view.products or ():
+            if not own.get(product.name):
+                affordable = count_affordable(_read_price(product), view.entitled)
+                seats[product.name] = seats.get(product.name, 0) + affordable
+    return seats
+
+
+def _read_price(product: ProductView) -> Price:
+    if ":" not in product.price:
+        return Price(product.paid_with, int(product.price), cap=product.cap)
+    pairs = (step.split(":") for step in product.price.split(","))
+    steps = tuple((int(seats), int(units)) for seats, units in pairs)
+    return Price(product.paid_with, steps=steps, cap=product.cap)
 
 
 def _may_have_time_limit(id: str) -> bool:

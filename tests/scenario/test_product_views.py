@@ -3,6 +3,7 @@
 import asyncio
 import inspect
 import re
+from datetime import UTC, datetime
 from itertools import count
 
 import msgspec
@@ -11,7 +12,10 @@ from support.scenario_helpers import heartbeat_and_confirm
 
 from licraft.api.guests import guest_route_variants
 from licraft.api.routes import ROUTES
+from licraft.policies.policy import read_policy
+from licraft.policies.preview import preview_policy
 from licraft.schema.bookings import BookingRequest
+from licraft.schema.checkout_pagination import CheckoutPager
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.events import EventKind
 from licraft.schema.features import AllocationsRequest
@@ -140,6 +144,26 @@ async def test_a_product_without_seats_can_be_looked_up_but_not_changed():
         await pool.install({"units": 100})
         (gone,) = server.feature("units").products
         assert (gone.name, gone.status, gone.units) == ("sim", "removed", 25)
+
+
+@pytest.mark.parametrize(
+    ("rules", "warning"),
+    [
+        (["limit: sim, for: everyone, each: 2", "reserve: solve, for: ann, seats: 72"], ""),
+        (["allow: sim, for: ann", "allow: solve, for: ann", "deny: '*', for: everyone"], ""),
+        (["reserve: sim, for: ann, seats: 5"], "5 seats of sim, but the license has 4"),
+        (["deny: simm, for: ann"], "the pool has no feature `simm`"),
+    ],
+)
+async def test_a_policy_check_outside_the_servers_knows_the_products(rules, warning):
+    async with InProcessPool(1) as pool:
+        await pool.install({"units": 100}, prices=[SIM, SOLVE])
+        text = "number: 1\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
+        server = pool.server("alpha")
+        features = server.features().features
+        found = preview_policy(read_policy(text), features, CheckoutPager([]), datetime.now(UTC))
+        assert [warning in each.detail for each in found.doubts] == [True] * bool(warning)
+        assert found.doubts == (await server.preview_policy(PolicyRequest(text))).doubts
 
 
 async def test_a_license_without_prices_has_no_new_fields():
