@@ -334,6 +334,14 @@ async def test_products_that_share_units_are_granted_together_or_not_at_all(pool
         assert await in_use(pool) == 50
 
 
+async def test_a_denial_names_all_the_products_whose_prices_it_adds_up(pool):
+    async with pool:
+        await pool.install({"units": 70}, prices=[SIM, MESH, SOLVE])
+        await take(pool, "sim", user="bob")
+        denial = await ask_all(pool, {"solve": 9, "sim": 1, "mesh": 1})
+        assert denial.detail.startswith("mesh, sim and solve (9 seats) need 58 units and 45 are")
+
+
 async def test_products_in_one_request_are_leveled_with_each_other(pool):
     async with pool:
         await pool.install({"units": 21}, prices=LEVELED)

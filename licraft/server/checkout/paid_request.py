@@ -23,6 +23,8 @@ class PaidRequest(CheckoutRequest, kw_only=True, gc=False):
     """The `LevelGroup.owner` of that group."""
     is_fixed: bool = False
     """Whether `count` was not taken from the price list, because it enlarges a booking."""
+    includes: tuple[CheckoutRequest, ...] = ()
+    """The other parts of a request for several features whose units `count` includes."""
 
 
 def original_request(request: CheckoutRequest) -> CheckoutRequest:

@@ -111,9 +111,16 @@ def build_cap_denial(product: Product, quota: ProductQuota, policy: int) -> Prob
 def describe_price(request: PaidRequest) -> str:
     """Return what a request costs, as in `sim needs 25 units`."""
     product, member = request.product, request.member
-    name = product.feature if product.seats == 1 else f"{product.feature} ({product.seats} seats)"
+    name = _name_seats(product.feature, product.seats)
+    if request.includes:
+        others = ", ".join(_name_seats(each.feature, each.count) for each in request.includes)
+        return f"{others} and {name} need {request.count} {request.feature}"
     is_difference = member is not None and request.count != member.units
     return f"{name} needs {request.count} {'more ' if is_difference else ''}{request.feature}"
+
+
+def _name_seats(feature: str, seats: int) -> str:
+    return feature if seats == 1 else f"{feature} ({seats} seats)"
 
 
 def describe_shortage(request: PaidRequest, seats: FeatureSeats, free: int) -> str:

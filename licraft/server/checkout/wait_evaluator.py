@@ -301,10 +301,17 @@ def list_needed_seats(plans: GrantPlans) -> list[CheckoutRequest]:
     for request, plan in plans:
         if plan.needs_seats:
             other = needed.get(request.feature)
-            needed[request.feature] = (
-                structs.replace(request, count=other.count + request.count) if other else request
-            )
+            needed[request.feature] = _add_requests(other, request) if other else request
     return list(needed.values())
+
+
+def _add_requests(earlier: CheckoutRequest, request: CheckoutRequest) -> CheckoutRequest:
+    """Return one request for the seats of both, which remembers what they pay for."""
+    count = earlier.count + request.count
+    if not isinstance(request, PaidRequest):
+        return structs.replace(request, count=count)
+    parts = (*earlier.includes, earlier.asked) if isinstance(earlier, PaidRequest) else (earlier,)
+    return structs.replace(request, count=count, includes=parts)
 
 
 def _level_groups(plans: GrantPlans) -> tuple[tuple[str, Hashable], ...]:
