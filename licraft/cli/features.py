@@ -93,7 +93,7 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     those denied by the responding server.
 
     A second table lists any products that are paid with another feature's seats. Their UNITS are
-    part of that feature's seats IN USE.
+    part of that feature's seats IN USE, or of those KEPT if they are booked.
 
     With FEATURE, show that feature's seats on each server, or a product's prices.
 
@@ -193,6 +193,7 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
         "reserved": seats.reserved,
         "booked": seats.booked,
         "offline": seats.offline,
+        "leveled": seats.leveled or 0,
         "retired": seats.retired,
     }
     others = "".join(f", {count} {name}" for name, count in numbers.items() if count)

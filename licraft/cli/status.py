@@ -76,6 +76,8 @@ def print_status(pool: PoolOptions) -> None:
         click.echo(wrap_to_terminal(f"{'!' if needs_attention(concern) else '*'} {concern.text}"))
     click.echo()
     print_table(_SERVER_COLUMNS, servers_for_display(seen), ("ROLE", "ALLOCATED"))
+    if leveled := ", ".join(f"{each.leveled} {each.feature}" for each in features if each.leveled):
+        click.echo(wrap_to_terminal(f"Also in use, by leveled products on any server: {leveled}"))
     if features:
         click.echo()
         _print_most_relevant_features(features)

@@ -86,7 +86,8 @@ def why(
 
     For a product that is paid with units, this states the price. If there are several ways to pay,
     they are listed in the order in which they are tried. TO PAY differs from PRICE if the checkout
-    would be leveled with the user's running programs.
+    would be leveled with the user's running programs. FREE omits the units that are reserved for
+    others or go to waiting requests first.
 
     The exit status is 0 if a checkout would succeed, and 1 if not.
 

@@ -87,9 +87,10 @@ def find_price_warnings(
                 plan = seats.get(price.paid_with, ())
                 units = max([seats_on_date(plan, day), *(n for since, n in plan if since > day)])
                 if code.code not in seen and (least := price.units_for(1) or 0) > units:
+                    licensed = f"only {units}" if units else "none that are valid"
                     yield (
                         f"{product}: one seat costs {least} {price.paid_with} (code {code.id}), "
-                        f"but the license has {f'only {units}' if units else 'none that are valid'}"
+                        f"but the license has {licensed}{f' from {day} on' if day > today else ''}"
                     )
             yield from _find_competing_prices(codes, seen)
             seen.update(code.code for code, _ in codes)

@@ -245,6 +245,15 @@ async def test_alerts_name_the_products_of_expiring_units_and_prices_that_start_
         )
 
 
+async def test_an_alert_names_the_units_first_and_each_product_once():
+    async with a_pool() as pool:
+        await install(pool, UNITS | {"expires": TODAY}, SIM | {"expires": TODAY})
+        assert alerts(pool) == [
+            "units (100 seats), sim (price code): expires on 2026-11-21, today, at the end of the "
+            "day (UTC)"
+        ]
+
+
 async def test_bound_prices_need_bound_units():
     async with a_pool() as pool:
         await pool.until(pool.serving)

@@ -168,13 +168,14 @@ class ExpiryMonitor:
     def _list_upcoming(self) -> list[UpcomingExpiry]:
         return [*self._expiring_prices.values(), *self._expiring.values()]
 
-    def _describe_affected_products(self, features: Iterable[str]) -> str:
-        """Return the end of an alert's text: the products that are paid with these features."""
-        products = sorted({name for each in features for name in self._products.get(each, ())})
+    def _describe_affected_products(self, features: list[str]) -> str:
+        """Return the end of an alert's text: other products that are paid with these features."""
+        paid = {name for each in features for name in self._products.get(each, ())}
+        products = sorted(paid.difference(features))
         return f"; this also affects {format_truncated_list(products)}" if products else ""
 
     def _expiring_alerts(self, soon: Iterable[UpcomingExpiry]) -> list[Concern]:
-        by_day = sorted(soon, key=lambda e: (e.day, e.feature))
+        by_day = sorted(soon, key=lambda e: (e.day, not e.seats, e.feature))
         found = []
         for day, group in groupby(by_day, lambda e: e.day):
             rows = list(group)

@@ -231,6 +231,7 @@ def test_a_file_with_a_price_that_cannot_work_is_neither_built_nor_good(codes, r
         ([UNITS, f"{SIM} --count 2", f"{SIM} --count 2 --id t"], "their caps add up (2 + 2)"),
         ([UNITS, f"{SIM} --price 4:101"], "costs 101 units (code s), but the license has only 100"),
         ([f"{UNITS} --expires 2020-01-01", SIM], "the license has none that are valid"),
+        ([f"{UNITS} --expires 2089-12-31", f"{SIM} --starts 2090-01-01"], "from 2090-01-01 on"),
     ],
 )
 def test_a_file_warns_only_of_likely_mistakes(codes, warning):
