@@ -22,8 +22,6 @@ PriceCodes = tuple[tuple[LicenseCode, Price], ...]
 PriceSchedule = tuple[tuple[date, PriceCodes], ...]
 """A product's valid price codes today and from each later date on which they change."""
 
-_UNLIMITED = 10**9
-
 
 def current_prices(
     license: LicenseFile, pool: str, today: date, pool_key: str | None = None
@@ -106,7 +104,7 @@ def add_product_seats(seats: Mapping[str, int], prices: Mapping[str, PriceCodes]
     Such a product gets the most seats that all licensed units could pay for.
     """
     affordable = {
-        product: sum(count_affordable(price, seats.get(price.paid_with, 0)) for _, price in codes)
+        product: sum(price.count_affordable(seats.get(price.paid_with, 0)) for _, price in codes)
         for product, codes in prices.items()
         if not seats.get(product)
     }
@@ -120,13 +118,6 @@ def group_products(prices: Mapping[str, PriceCodes]) -> dict[str, list[str]]:
         for feature in dict.fromkeys(price.paid_with for _, price in codes):
             found.setdefault(feature, []).append(product)
     return found
-
-
-def count_affordable(price: Price, units: int) -> int:
-    """Return the most seats that `units` could pay for, in any number of checkouts."""
-    steps = price.steps or ((1, price.per_seat),)
-    most = max(seats * (units // cost) if cost else _UNLIMITED for seats, cost in steps)
-    return min(most, price.cap or most)
 
 
 def _group_product_codes(license: LicenseFile) -> dict[str, tuple[LicenseCode, ...]]:

@@ -16,6 +16,8 @@ PRICES_SINCE = 4
 PriceSteps = tuple[tuple[int, int], ...]
 """A price table: (up to this many seats, units), in ascending order."""
 
+_UNLIMITED = 10**9
+
 
 @dataclass(frozen=True)
 class Price:
@@ -41,6 +43,12 @@ class Price:
             if count <= most:
                 return units
         return None
+
+    def count_affordable(self, units: int) -> int:
+        """Return the most seats that `units` could pay for, in any number of checkouts."""
+        steps = self.steps or ((1, self.per_seat),)
+        most = max(seats * (units // cost) if cost else _UNLIMITED for seats, cost in steps)
+        return min(most, self.cap or most)
 
     @property
     def text(self) -> str:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 
-from licraft.core.price_schedules import count_affordable
 from licraft.core.prices import Price
 from licraft.policies.affected_holders import CurrentHolder, find_affected_holders
 from licraft.policies.ldap_membership import LdapMembership
@@ -69,7 +68,7 @@ def _count_licensed_seats(features: Sequence[FeatureView]) -> dict[str, int]:
     for view in features:
         for product in view.products or ():
             if not own.get(product.name):
-                affordable = count_affordable(_read_price(product), view.entitled)
+                affordable = _read_price(product).count_affordable(view.entitled)
                 seats[product.name] = seats.get(product.name, 0) + affordable
     return seats
 
