@@ -71,6 +71,12 @@ def run_fixture(monkeypatch):
             ["units - 12 100", "solve units 1:5,9:12 8 12 20 user - valid"],
         ),
         (
+            "features units",
+            "/v1/features/units",
+            build_feature("units", leveled=12, products=[PRICE]),
+            ["12 in use, 100 in service, 100 licensed, 12 leveled;"],
+        ),
+        (
             "features solve",
             "/v1/features/solve",
             build_feature("solve", prices=[PRICE]),

@@ -1,9 +1,11 @@
 """The first line of `licraft status` reports a healthy pool or its most severe problem."""
 
 import pytest
+from click.testing import CliRunner
 
 from licraft.cli.common.output import join_names, wrap_to_terminal
 from licraft.cli.common.pool_summary import collect_alerts, format_pool_summary, servers_for_display
+from licraft.cli.main import cli
 from licraft.schema.features import BorrowingView, FeatureView, OpenBorrow, ProductView
 from licraft.schema.licenses import LicenseView
 from licraft.schema.pool import PoolView
@@ -129,3 +131,12 @@ def test_units_are_not_full_while_some_are_left_over(in_use, said):
     units = seats("units", in_use, elsewhere=25)
     units.products = [ProductView("sim", "units", "25")]
     assert format_pool_summary(pool(), [units]).startswith(f"units is {said}, 25 seats needed")
+
+
+@pytest.mark.parametrize("leveled", [0, 25])
+def test_status_accounts_for_the_units_that_no_server_holds(leveled, monkeypatch):
+    units = seats("units", 50)
+    units.leveled = leveled
+    monkeypatch.setattr("licraft.cli.status._fetch_status", lambda _: (pool(), [units]))
+    output = CliRunner().invoke(cli, ["status"], catch_exceptions=False).output
+    assert ("by leveled products on any server: 25 units" in output) == bool(leveled)
