@@ -288,6 +288,11 @@ class QuotaState:
         claim = self.held.get(id)
         return claim is not None and bool(claim.group) and server in claim.servers
 
+    def pays_for(self, id: str, product: Product, server: str) -> bool:
+        """Return whether the claim `id` is for this leveled checkout, not another with its ID."""
+        member = self.held[id].product if self.is_member_at(id, server) else None
+        return member is not None and member.is_like(product)
+
     def find_share(self, product: Product, server: str) -> QuotaClaim | None:
         """Return a share of `server` that covers a leveled checkout which has no claim."""
         for id, member in self.list_members(product.group).items():

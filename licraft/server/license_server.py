@@ -223,7 +223,7 @@ class LicenseServer:
                     AllocationsChanged: borrower.on_allocations_changed,
                     BorrowOpened: borrower.on_allocations_changed,
                     BorrowEnded: borrower.on_borrow_ended,
-                    CheckoutMoved: self.clients.seat_modes.on_checkout_moved,
+                    CheckoutMoved: self._on_checkout_moved,
                     OfferSeats: lambda event: grants.waiting.reevaluate_seat_groups(*event.offered),
                     QuotasChanged: lambda event: grants.waiting.mark_quotas_changed(event.quotas),
                     GroupChanged: self._on_group_changed,
@@ -393,6 +393,10 @@ class LicenseServer:
         await self.activity.usage_log.close()
         if self.lease.is_up:
             self.seats.ledger_file.close_cleanly()
+
+    def _on_checkout_moved(self, event: CheckoutMoved) -> None:
+        self.clients.seat_modes.on_checkout_moved(event)
+        self.clients.quotas.on_checkout_moved(event)
 
     def _on_group_changed(self, event: GroupChanged) -> None:
         """Update the members of a group of leveled checkouts, and the requests to join it."""

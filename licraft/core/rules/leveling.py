@@ -57,7 +57,7 @@ def ensure_membership(state: PoolState, id: str, product: Product, server: str) 
     """
     rights = state.rights
     if id in rights.held:
-        return rights.is_member_at(id, server)
+        return rights.pays_for(id, product, server)
     share = rights.find_share(product, server)
     if share is None or share.product is None:
         return False

@@ -33,6 +33,7 @@ from licraft.server.checkout.grant_plan import (
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.paid_request import (
     PaidRequest,
+    original_request,
     product_name,
     product_of,
 )
@@ -53,6 +54,7 @@ from licraft.server.seats.token_fields import (
     build_details,
     request_details,
 )
+from licraft.server.seats.tokens import decode_trusted_token
 
 
 class AdmissionController:
@@ -328,6 +330,10 @@ class AdmissionController:
         feature, wanted, product = request.feature, options.code_filter, product_of(request)
         wants_proof = bool(request.nonce) if wanted is None else wanted.vendors is not None
         key, is_proved = "", False
+        if term is not None and options.instead_of:
+            replaced = decode_trusted_token(options.instead_of).requested[0]
+            if replaced != original_request(request).feature:
+                term = None  # Another alternative was granted.
         if (lost := options.lost) is not None:
             key, is_proved = self.codes.terms_of(claim_id, lost), lost.is_proved
         elif wants_proof or feature in self._licenses.terms.different_options:

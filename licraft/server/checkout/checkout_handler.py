@@ -245,7 +245,8 @@ class CheckoutHandler:
         reached.
         """
         fields = self._grants.token_issuer.verify(token)
-        if fields is None or fields.requested[0] != request.feature:
+        features = request.feature, *(request.alternatives or ())
+        if fields is None or fields.requested[0] not in features:
             return None
         left_s = self._modes.time_limits.seconds_left(fields)
         if left_s is None or left_s > 0:

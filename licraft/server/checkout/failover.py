@@ -27,6 +27,7 @@ from licraft.core.ledger import LedgerCheckout
 from licraft.core.state import ServerState, ServerStatus
 from licraft.errors import ProposalError
 from licraft.schema.checkouts import CheckoutRequest, HeartbeatResult
+from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import AcquireRequest
@@ -99,7 +100,7 @@ class FailoverHandler:
         owner = self._owning_peer(fields)
         if owner is not None and self._forwarder.should_forward_to(owner.name):
             return self._forward_or_take_over(fields, heartbeat, confirm, owner.name)
-        return self._take_over(fields, heartbeat.token, confirm)
+        return self._take_over(fields, heartbeat, confirm)
 
     async def _forward_or_take_over(
         self,
@@ -120,14 +121,18 @@ class FailoverHandler:
         if now_at not in (owner, self._server) or self._responses.check_can_serve() is not None:
             return self._build_pending_result(fields)
         waited_s = asyncio.get_running_loop().time() - began_s
-        result = self._take_over(fields, heartbeat.token, confirm, waited_s)
+        result = self._take_over(fields, heartbeat, confirm, waited_s)
         return result if isinstance(result, HeartbeatResult) else await result
 
     def _take_over(
-        self, fields: TokenFields, token: str, confirm: Mapping[str, int], waited_s: float = 0.0
+        self,
+        fields: TokenFields,
+        heartbeat: CheckoutHeartbeat,
+        confirm: Mapping[str, int],
+        waited_s: float = 0.0,
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Bring a checkout to this server, or find that it is already here or has ended."""
-        known = self._find_local_checkout(fields)
+        known, token = self._find_local_checkout(fields), heartbeat.token
         if known is not None and self._grants.tombstones.is_permanently_ended(token):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if known is not None:
@@ -139,7 +144,7 @@ class FailoverHandler:
         recovers = self._lease.recovery_remaining_s() and not self._grants.has_moved_away(fields.id)
         owner = self._owning_peer(fields)
         if owner is not None and owner.is_active and not recovers:
-            return self._request_handover(fields, owner.name, waited_s)
+            return self._request_handover(fields, heartbeat.nonce, owner.name, waited_s)
         if self._find_how_checkout_ended(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if not self._locate_checkout(fields):
@@ -152,7 +157,7 @@ class FailoverHandler:
             if confirm.get(fields.id) != owner.down_index:
                 return HeartbeatResult(fields.id, "confirm", down_index=owner.down_index)
             return self._adopt_checkout(fields, owner.name, owner.down_index)
-        return self._convert_to_new_request(fields)
+        return self._convert_to_new_request(fields, heartbeat.nonce)
 
     def _is_paid_for(self, fields: TokenFields, server: str) -> bool:
         """Return False for a leveled checkout whose group on `server` no longer includes it."""
@@ -160,7 +165,7 @@ class FailoverHandler:
         if product is None or not product.is_leveled:
             return True
         if fields.id in rights.held:
-            return rights.is_member_at(fields.id, server)
+            return rights.pays_for(fields.id, product, server)
         return rights.find_share(product, server) is not None
 
     def _find_local_checkout(self, fields: TokenFields) -> LedgerCheckout | None:
@@ -207,7 +212,7 @@ class FailoverHandler:
         return merged or HeartbeatResult(checkout.id, "renewed", ttl_s)
 
     def _request_handover(
-        self, fields: TokenFields, owner: str, waited_s: float
+        self, fields: TokenFields, nonce: str, owner: str, waited_s: float
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Ask the server that owns the checkout to hand it over.
 
@@ -216,7 +221,7 @@ class FailoverHandler:
         timeout_s = max(0.0, self._grants.state.lease_s / 2 - waited_s)
         handover = self._mover.request_handover(fields, owner)
         return (
-            self._await_handover(fields, owner, handover, timeout_s)
+            self._await_handover(fields, nonce, owner, handover, timeout_s)
             if handover is not None
             else self._build_pending_result(fields)
         )
@@ -224,6 +229,7 @@ class FailoverHandler:
     async def _await_handover(
         self,
         fields: TokenFields,
+        nonce: str,
         asked: str,
         handover: asyncio.Future[CheckoutMoved],
         timeout_s: float,
@@ -247,7 +253,7 @@ class FailoverHandler:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if has_moved_on:
             return self._build_pending_result(fields)
-        result = self._convert_to_new_request(fields)
+        result = self._convert_to_new_request(fields, nonce)
         return result if isinstance(result, HeartbeatResult) else await result
 
     async def _adopt_checkout(
@@ -313,7 +319,7 @@ class FailoverHandler:
         return HeartbeatResult(known.id, "renewed", self._grants.state.ttl_s)
 
     def _convert_to_new_request(
-        self, fields: TokenFields
+        self, fields: TokenFields, nonce: str
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Convert a heartbeat for a lost checkout into a request for new seats."""
         if self._grants.has_moved_away(fields.id) or self._lease.recovery_remaining_s():
@@ -337,6 +343,7 @@ class FailoverHandler:
             asked = structs.replace(
                 request, feature=product.feature, count=product.seats, version=product.version
             )
+            asked.nonce = nonce or None  # A proof needs the vendor's price, cap and group.
             paid = self._admission.pricing.find_request(
                 asked, fields.feature, product.terms, may_level=True
             )
@@ -348,6 +355,9 @@ class FailoverHandler:
         options = AdmissionOptions(is_reacquiring=is_reacquiring, lost=fields)
         if fields.license_terms:
             wanted = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
+            if product is not None and product.is_leveled and nonce:
+                # Its group's units cannot be counted as proved afterward.
+                wanted = structs.replace(wanted, vendors=parse_vendor_fingerprints(nonce))
             options = replace(options, code_filter=wanted)
         plan = self._admission.admit(
             request, fields.client, options=replace(options, may_share=False)

@@ -25,7 +25,6 @@ from licraft.core.commands import TakeRight
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license_terms import choose_terms, parse_terms
 from licraft.core.pool_held_seats import is_step_checkout
-from licraft.core.product_version import covers_version
 from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import (
@@ -140,9 +139,7 @@ class ProofIssuer:
         wanted = filter_for_request(request)
         for each in _grants_in_response(response):
             fields = decode_trusted_token(each.token)
-            group = self._find_proving_code(
-                each.id, wanted, fields, may_succeed=is_step_checkout(each.id)
-            )
+            group = self._find_proving_code(each.id, wanted, fields, may_succeed=False)
             if group is not None:
                 self._add_proof(request, each, group)
 
@@ -157,21 +154,15 @@ class ProofIssuer:
         product, vendors = fields.product, wanted.vendors or ()
         if product is None:
             return self._codes.find_proving_group(id, fields.feature, wanted, fields)
-        # The units of a leveled checkout were counted when its group got them.
+        # The units of a leveled checkout are counted when its group gets them.
         if fields.count and not self._codes.find_proving_group(
             id, fields.feature, CodeFilter(vendors=vendors), fields
         ):
             return None
-        prices = self._pricing.provable_prices(product.feature, vendors)
-        renewals = (
-            each
-            for each in prices
-            if may_succeed
-            and each.price.paid_with == fields.feature
-            and covers_version(each.code.version, product.version)
-        )
-        return next((each for each in prices if each.key == product.terms), None) or next(
-            renewals, None
+        if may_succeed:
+            return self._pricing.find_successor(fields.feature, product, vendors)
+        return self._pricing.find_proving_price(
+            fields.feature, fields.count, product, vendors, is_held=is_step_checkout(id)
         )
 
     def _add_proof(

@@ -189,7 +189,11 @@ class OfflineCheckoutHandler:
         count, product = fields.count, fields.product
         longest_s, _ = self._max_duration(request.id, feature, product, wanted, rule)
         until_s = self._expiry_time(request.id, feature, product, request.seconds, longest_s, count)
-        group = self._codes.find_proving_group(request.id, feature, wanted)
+        group: CodeGroup | LicensedPrice | None = self._codes.find_proving_group(
+            request.id, feature, wanted
+        )
+        if product is not None and (group or not count):
+            group = self._pricing.find_proving_price(feature, count, product, (), is_held=True)
         # A rule for the product counts its seats, whether they are its own or paid for.
         is_own_rule = rule is self._rules.find_rule("offline", request.feature, request.client)
         limits_product = is_own_rule and self._pricing.is_product(request.feature)
@@ -545,9 +549,8 @@ class OfflineCheckoutHandler:
         if product is not None:
             price = self._licenses.terms.price_of(kept.feature, product)
             version, options = (price.code.version, price.options) if price else (None, {})
-            provable = self._pricing.provable_prices(product.feature, wanted.vendors or ())
-            alike = (each for each in provable if price and each.key == price.key)
-            group = next(alike, None) if group or not kept.count else None
+            has_units = group or not kept.count
+            group = self._find_proving_price(kept, product, wanted) if has_units else None
         if group is not None:
             version, options = group.code.version, group.code.program_options
         key = self._signer.key
@@ -572,6 +575,18 @@ class OfflineCheckoutHandler:
         if product is not None:
             seat.paid = FeatureCount(kept.feature, kept.count)
         return seat
+
+    def _find_proving_price(
+        self, kept: PoolHeldSeats, product: Product, wanted: CodeFilter
+    ) -> LicensedPrice | None:
+        """Return the price for a ticket. Seats keep an old price only under the same vendor."""
+        vendors = wanted.vendors or ()
+        price = self._pricing.find_successor(kept.feature, product, vendors)
+        if price is None or vendor_of(price.code, self._licenses.vendor_keys) == kept.vendor:
+            return price
+        return self._pricing.find_proving_price(
+            kept.feature, kept.count, product, vendors, is_held=True
+        )
 
     def _derive_holder_key(self, id: str) -> str:
         """Derive the secret that a client needs to renew or check in its offline checkout."""

@@ -14,10 +14,11 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.core.leveling import make_member
 from licraft.core.license import CodeStatus
 from licraft.core.pool_held_seats import PoolHeldSeats, booked_seats_id
-from licraft.core.prices import Price, Product, ProductClaim
+from licraft.core.prices import Price, Product, ProductClaim, ProductDemand
 from licraft.core.product_version import covers_version
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import CheckoutRequest
+from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.paid_request import PaidRequest, original_request
@@ -36,6 +37,8 @@ from licraft.server.seats.reusable_seat_offers import make_group_name
 from licraft.util.user_host_matching import is_same_host, is_same_user, user_host_key
 
 _MAX_CACHE_ENTRIES = 10_000
+_MAX_GAPS = 4
+"""How many unused names the search for a client's group looks past."""
 
 
 class Pricing:
@@ -127,19 +130,11 @@ class Pricing:
         if wanted is None and (asked.nonce or asked.version or asked.options):
             wanted = filter_for_request(asked)
         if wanted is not None and wanted.vendors is not None:
-            provable = self.provable_prices(asked.feature, wanted.vendors)
+            provable = self._signer.provable_prices(asked.feature, wanted.vendors)
             if prices := _keep_fitting(provable, asked.count, wanted):
                 return prices, True
         licensed = self._licenses.terms.licensed_prices(asked.feature)
         return _keep_fitting(licensed, asked.count, wanted), False
-
-    def provable_prices(self, product: str, vendors: tuple[str, ...]) -> list[LicensedPrice]:
-        """Return the prices for which these vendors have licensed both the product and units."""
-        return [
-            each
-            for each in self._signer.provable_prices(product, vendors)
-            if self._signer.provable_seats(each.price.paid_with, vendors).seats
-        ]
 
     def _build_request(
         self, asked: CheckoutRequest, licensed: LicensedPrice, may_level: bool
@@ -163,19 +158,73 @@ class Pricing:
         user, host = names.pop("user", ""), names.pop("host", "")
         others = [(kind, name.lower()) for kind, name in names.items()]
         group = make_group_name(price.paid_with, *user_host_key(user, host), others)
-        if asked.nonce and self._has_unproved_units(asked, price.paid_with):
-            group += " proved"
-        # Users of different domains, and hosts too, can have the same key.
-        while (known := self._state.rights.groups.get(group)) is not None:
-            if is_same_user(known.owner[0], user) and is_same_host(known.owner[1], host):
+        if asked.nonce:
+            group += self._find_group_suffix(
+                price.paid_with, parse_vendor_fingerprints(asked.nonce)
+            )
+        # Users of different domains, and hosts too, can have the same key. Their groups are told
+        # apart by plus signs, and one that has ended leaves a gap.
+        groups, unused = self._state.rights.groups, list[str]()
+        while len(unused) <= _MAX_GAPS:
+            if (known := groups.get(group)) is None:
+                unused.append(group)
+            elif is_same_user(known.owner[0], user) and is_same_host(known.owner[1], host):
                 return group, known.owner
             group += "+"
-        return group, (user, host)
+        return unused[0], (user, host)
 
-    def _has_unproved_units(self, asked: CheckoutRequest, feature: str) -> bool:
-        """Return whether a group might hold units that the client's vendor has not licensed."""
-        provable = self._signer.provable_seats(feature, filter_for_request(asked).vendors or ())
-        return bool(provable.seats and provable.other_seats)
+    # -- license proofs -----------------------------------------------------------------------
+
+    def _find_group_suffix(self, feature: str, vendors: tuple[str, ...]) -> str:
+        """Return what sets apart the groups whose members get a proof from these vendors.
+
+        That is "" unless other groups might hold units that the vendors have not licensed.
+        """
+        provable = self._signer.provable_seats(feature, vendors)
+        seats = self._state.table.features.get(feature)
+        has_others = provable.other_seats or (seats and seats.excess_seats)
+        return f" proved by {','.join(provable.signers)}" if provable.seats and has_others else ""
+
+    def find_successor(
+        self, feature: str, product: Product, vendors: tuple[str, ...]
+    ) -> LicensedPrice | None:
+        """Return the vendors' price that a holder has paid, or else the one that succeeds it."""
+        alike = [
+            each
+            for each in self._signer.provable_prices(product.feature, vendors)
+            if each.price.paid_with == feature
+            and covers_version(each.code.version, product.version)
+        ]
+        return next((each for each in alike if each.key == product.terms), next(iter(alike), None))
+
+    def find_proving_price(
+        self, feature: str, units: int, product: Product, vendors: tuple[str, ...], *, is_held: bool
+    ) -> LicensedPrice | None:
+        """Return the vendors' price under which seats can get their first proof, or None.
+
+        The seats may have been granted without regard to these vendors, so this checks what they
+        have paid. `is_held` is for booked and offline seats, which may have another price.
+        """
+        found = self.find_successor(feature, product, vendors)
+        if found is None or not (is_held or found.key == product.terms):
+            return None
+        if product.is_leveled:
+            suffix = self._find_group_suffix(feature, vendors)
+            is_paid = product.group.rstrip("+").endswith(suffix)
+        else:
+            cost = found.price.units_for(product.seats)
+            is_paid = cost is not None and units >= cost
+        return found if is_paid and self._is_within_cap(found, product, is_held) else None
+
+    def _is_within_cap(self, provable: LicensedPrice, product: Product, is_held: bool) -> bool:
+        """Return whether the claimed seats, which include `product`, fit the vendors' own cap."""
+        price = provable.price
+        caps = {e.key: e.price.cap for e in self._licenses.terms.licensed_prices(product.feature)}
+        if price.cap is None or (caps.get(product.terms) == price.cap and not is_held):
+            return True  # Its claim has been checked against this cap.
+        others = tuple(caps.keys() - {provable.key, product.terms})
+        demand = ProductDemand(ProductClaim(product.feature, product.seats), other_terms=others)
+        return self._state.rights.count_capped_seats(price.paid_with, demand) <= price.cap
 
     # -- requests in progress -----------------------------------------------------------------
 
@@ -233,6 +282,7 @@ class Pricing:
             is_table = bool(step.price.price.steps)
             share = kept.count if is_table else kept.count * asked.count // kept.product.seats
             step.count = min(step.count, share)
+            step.product = step.product._replace(terms=kept.product.terms)
         return step or asked
 
     def price_booking(self, kept: PoolHeldSeats, seats: int) -> int | None:

@@ -29,6 +29,7 @@ from msgspec import structs
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.commands import Command, EndRights, NoteRights, TakeRight
+from licraft.core.events import CheckoutMoved
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license_terms import choose_terms
 from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
@@ -62,6 +63,7 @@ from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
@@ -358,6 +360,17 @@ class QuotaClaimer:
         self._send_releases()
         return self._context.proposer.submit(command)
 
+    def on_checkout_moved(self, event: CheckoutMoved) -> None:
+        """Give a product's checkout a new claim if it has moved here and had to change its ID.
+
+        Its old claim ends with the other client's checkout that has that ID here.
+        """
+        if event.product is None or event.server != self._context.name:
+            return
+        checkout = find_client_checkout(self._grants.ledger, event.id, event.client)
+        if checkout is not None and checkout.id != event.id and self.can_compute_claims():
+            self._claim_for_checkouts([checkout])
+
     def _claim_for_checkouts(
         self, checkouts: Iterable[LedgerCheckout | None]
     ) -> asyncio.Future[CommandOutcome] | None:
@@ -424,12 +437,9 @@ class QuotaClaimer:
             return
         ledger, rights, returned, covered = self._grants.ledger, self._state.rights, [], []
         for share in self.group_shares.close_due_shares():
-            ids = [
-                id
-                for id in share.checkouts
-                if not rights.is_member_at(id, self._context.name)
-                or rights.held[id].group != share.member.group
-            ]
+            member, name = share.member, self._context.name
+            kind = Product(member.feature, member.seats, member.group, member.terms)
+            ids = [id for id in share.checkouts if not rights.pays_for(id, kind, name)]
             if not ids:
                 self.group_shares.discard(share)
                 returned.append(share.id)

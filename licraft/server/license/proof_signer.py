@@ -44,6 +44,8 @@ class ProvableSeats:
     other_seats: int
     needs_counting: bool
     """Whether seats with a proof are counted, because there are other seats or several terms."""
+    signers: tuple[str, ...] = ()
+    """The fingerprints of the keys that signed the codes in `groups`."""
 
 
 class PartlyProvableFeature(NamedTuple):
@@ -121,7 +123,7 @@ class ProofSigner:
         return found
 
     def provable_prices(self, product: str, vendors: tuple[str, ...]) -> tuple[LicensedPrice, ...]:
-        """Return the prices of a product that a client's vendors have bound to this pool's key."""
+        """Return the prices for which a client's vendors have bound both a product and units."""
         known = self._price_cache()
         found = known.get((product, vendors))
         if found is None:
@@ -131,9 +133,18 @@ class ProofSigner:
                 c for c in self._context.state.license.codes if c.feature == product and c.price
             ]
             found = known[product, vendors] = merge_price_codes(
-                self._find_proving_codes(codes, vendors)
+                code
+                for code in self._find_proving_codes(codes, vendors)
+                if self._has_provable_units(code, vendors)
             )
         return found
+
+    def _has_provable_units(self, code: LicenseCode, vendors: tuple[str, ...]) -> bool:
+        """Return whether the vendor of a price code has also licensed the units that it costs."""
+        units = self.provable_seats(code.price.paid_with if code.price else "", vendors)
+        # A client sees only the price code, so it would not notice a wrong guess for the units.
+        is_same_vendor = bool(vendors) or vendor_of(code, self._vendor_keys()) in units.signers
+        return units.seats > 0 and is_same_vendor
 
     def _cache_dependencies(self) -> tuple[object, ...]:
         """Return the values that invalidate the cached results when they change."""
@@ -200,8 +211,9 @@ class ProofSigner:
         other_seats = beside if state.version >= _COUNTING_MIN_VERSION else 0
         groups = group_codes(proving)
         terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
+        signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
         return ProvableSeats(
-            groups, seats, other_seats, terms_differ or bool(seats and other_seats)
+            groups, seats, other_seats, terms_differ or bool(seats and other_seats), signers
         )
 
     def _find_proving_codes(

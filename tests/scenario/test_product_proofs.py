@@ -1,0 +1,208 @@
+"""A product gets a license proof only if the vendor's own price, cap and units cover it.
+
+A customer can make the pool trust a key of their own, and sign any price or units with it.
+"""
+
+from datetime import timedelta
+from itertools import count
+
+import pytest
+
+from licraft.client.proof import LicenseProofVerifier
+from licraft.licensing.codes import make_code, read_code
+from licraft.licensing.keys import generate, public_text
+from licraft.licensing.license_file import write_license_file
+from licraft.offline.ticket import parse_ticket
+from licraft.schema.bookings import BookingRequest
+from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo, HeartbeatRequest
+from licraft.schema.offline import OfflineRenewal, OfflineRequest
+from licraft.schema.problems import Problem
+from licraft.testing import InProcessPool
+
+TTL_S = 12.0
+CUSTOMER = generate()
+MACHINE = ["id.1234", "board.5678"]
+NUMBERS = count(1)
+RELEASED_NONCE = "a-nonce-without-vendor-keys"
+
+
+@pytest.fixture(name="pool")
+def pool_fixture():
+    return InProcessPool(ttl_s=TTL_S)
+
+
+def sign(pool, key, **fields):
+    bound = pool.server(pool.leader).state.pool_key
+    return read_code(make_code(key, pool_key=bound, **fields), [key.public])
+
+
+def units(pool, key, seats, **more):
+    return sign(pool, key, feature="units", count=seats, **more)
+
+
+def price(pool, key, cost, **more):
+    return sign(pool, key, feature="sim", paid_with="units", price=cost, **more)
+
+
+async def install(pool, *codes):
+    for name in pool.names:
+        pool.server(name).license_manager.reload([pool.key.public, CUSTOMER.public])
+    pool.sequence += 1
+    text = write_license_file(None, pool.sequence, codes)
+    answer = await pool.server(pool.leader).admin.changes.install_license(text, alone=True)
+    assert not isinstance(answer, Problem), answer
+    await pool.advance(1.0)
+
+
+def make_nonce(key):
+    return LicenseProofVerifier(public_text(key.public)).make_nonce()
+
+
+def make_request(user="ann", **more):
+    number = next(NUMBERS)
+    client = ClientInfo(f"run-{number}", user, "ws1")
+    return CheckoutRequest("sim", id=f"request-{number}", client=client, **more)
+
+
+async def take(pool, user="ann", **more):
+    _, seat = await pool.checkout("beta", make_request(user, **more))
+    assert isinstance(seat, Authorization), seat
+    return seat
+
+
+async def is_proved(pool, request):
+    """Return whether a request gets seats with a proof that the vendor's application accepts."""
+    verifier = LicenseProofVerifier(public_text(pool.key.public))
+    request.nonce = verifier.make_nonce()
+    _, seat = await pool.checkout("beta", request)
+    return isinstance(seat, Authorization) and not verifier.verify_checkout(
+        request.nonce, seat, request_id=request.id
+    )
+
+
+async def is_renewed_with_proof(pool, seat):
+    nonce = make_nonce(pool.key)
+    answer = pool.server("beta").heartbeat(HeartbeatRequest([seat.token], nonce=nonce))
+    _, answer = answer if isinstance(answer, tuple) else await answer
+    return bool(answer.proof and answer.proof.codes == [seat.proof.code])
+
+
+async def take_offline(pool):
+    number = next(NUMBERS)
+    client = ClientInfo(user="ann", host=f"lap{number}")
+    request = OfflineRequest("sim", f"lap{number}", MACHINE, 1, 3600.0, client=client)
+    return (await pool.server("beta").take_offline(request))[1]
+
+
+async def renew_offline(pool, seat):
+    renewal = OfflineRenewal(parse_ticket(seat.ticket)[0].key, MACHINE)
+    return await pool.server("beta").renew_offline(seat.id, renewal)
+
+
+def shows_code(seat, code):
+    return not isinstance(seat, Problem) and parse_ticket(seat.ticket)[0].code == code.code
+
+
+@pytest.mark.parametrize("level", ["", "user"])
+@pytest.mark.parametrize("is_released", [False, True])
+async def test_units_with_different_expiry_dates_all_get_proofs(pool, level, is_released):
+    async with pool:
+        today = pool.server("beta").state.pool_day
+        codes = [units(pool, pool.key, 30, expires=today + timedelta(days=n)) for n in (50, 90)]
+        await install(pool, *codes, price(pool, pool.key, 20, level=level))
+        seats = [
+            await take(pool, user, nonce=RELEASED_NONCE if is_released else make_nonce(pool.key))
+            for user in ("ann", "bob", "cid")
+        ]
+        assert all(seat.proof for seat in seats)
+        await pool.advance(2 * TTL_S)
+        assert all([await is_renewed_with_proof(pool, seat) for seat in seats])
+
+
+async def test_a_client_that_names_no_vendor_gets_no_proof_for_the_customers_units(pool):
+    async with pool:
+        sim = price(pool, pool.key, 25)
+        await install(pool, sim, units(pool, CUSTOMER, 500))
+        assert not (await take(pool, nonce=RELEASED_NONCE)).proof
+        assert not shows_code(await take_offline(pool), sim)
+
+
+async def install_mixed_units(pool):
+    sim = price(pool, pool.key, 25, level="user")
+    await install(pool, sim, units(pool, CUSTOMER, 500), units(pool, pool.key, 25))
+    assert await is_proved(pool, make_request("bob"))
+
+
+async def test_a_group_that_paid_with_the_customers_units_gives_its_members_no_proof(pool):
+    async with pool:
+        await install_mixed_units(pool)
+        await take(pool, nonce=make_nonce(CUSTOMER))
+        assert not await is_proved(pool, make_request())
+        assert await is_proved(pool, make_request("bob"))
+
+
+async def test_a_leveled_checkout_gets_no_proof_by_repeating_its_request_with_a_nonce(pool):
+    async with pool:
+        await install_mixed_units(pool)
+        request = make_request()
+        await pool.checkout("beta", request)
+        assert not await is_proved(pool, request)
+
+
+async def test_a_lost_leveled_checkout_needs_the_vendors_units_again(pool):
+    async with pool:
+        sim = price(pool, pool.key, 25, level="user")
+        await install(pool, sim, units(pool, CUSTOMER, 500), units(pool, pool.key, 25))
+        seats = []
+        for user in ("ann", "bob"):
+            seats.append(await take(pool, user, nonce=make_nonce(pool.key)))
+            await pool.advance(2 * TTL_S)
+        assert [await is_renewed_with_proof(pool, seat) for seat in seats] == [True, False]
+
+
+async def test_groups_that_outlast_the_customers_units_give_new_members_no_proof(pool):
+    async with pool:
+        vendors = price(pool, pool.key, 25, level="user"), units(pool, pool.key, 25)
+        await install(pool, *vendors, units(pool, CUSTOMER, 500))
+        for user in ("ann", "bob"):
+            await take(pool, user)
+        await install(pool, *vendors)
+        assert not all([await is_proved(pool, make_request(user)) for user in ("ann", "bob")])
+
+
+@pytest.mark.parametrize(
+    ("cost", "cap", "expected"), [(1, None, False), (25, 1, False), (25, 2, True)]
+)
+async def test_a_job_step_gets_a_proof_only_within_the_vendors_price_and_cap(
+    pool, cost, cap, expected
+):
+    async with pool:
+        await install(
+            pool,
+            units(pool, pool.key, 100),
+            price(pool, CUSTOMER, cost, version="9"),
+            price(pool, pool.key, 25, order=2, **({"count": cap} if cap else {})),
+        )
+        owner = ClientInfo("prolog", "ann", "control")
+        await pool.server("beta").book(BookingRequest("4711", {"sim": 2}, 3600.0, client=owner))
+        assert await is_proved(pool, make_request(booking="4711")) == expected
+
+
+async def test_the_customers_copy_of_a_price_does_not_raise_the_cap_for_proofs(pool):
+    async with pool:
+        sim = price(pool, pool.key, 25, count=1)
+        await install(pool, units(pool, pool.key, 100), price(pool, CUSTOMER, 25), sim)
+        assert [shows_code(await take_offline(pool), sim) for _ in range(2)] == [True, False]
+        request = make_request()
+        await pool.checkout("beta", request)
+        assert not await is_proved(pool, request)
+
+
+@pytest.mark.parametrize("is_vendors", [True, False])
+async def test_an_offline_seat_keeps_its_old_price_only_if_that_was_the_vendors(pool, is_vendors):
+    async with pool:
+        bought, sim = units(pool, pool.key, 100), price(pool, pool.key, 25)
+        await install(pool, bought, price(pool, pool.key if is_vendors else CUSTOMER, 1))
+        seat = await take_offline(pool)
+        await install(pool, bought, sim)
+        assert shows_code(await renew_offline(pool, seat), sim) == is_vendors

@@ -1,0 +1,146 @@
+"""Products in rare combinations of groups, alternatives, policies and membership changes."""
+
+import asyncio
+from itertools import count
+
+import pytest
+from support.scenario_helpers import heartbeat_and_confirm
+
+from licraft.core.invariants import check_invariants
+from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
+from licraft.schema.policies import PolicyRequest
+from licraft.schema.problems import Problem
+from licraft.server.checkout import quota_shares
+from licraft.testing import InProcessPool, PriceCode
+
+TTL_S = 12.0
+LEVELED = [
+    PriceCode("view", "units", 6, level="user"),
+    PriceCode("mesh", "units", 21, level="user"),
+]
+NUMBERS = count(1)
+
+
+@pytest.fixture(name="pool")
+def pool_fixture():
+    return InProcessPool(ttl_s=TTL_S)
+
+
+def make_request(feature, seats=1, user="ann", **more):
+    number = next(NUMBERS)
+    more.setdefault("id", f"request-{number}")
+    info = ClientInfo(f"run-{number}", user, "ws1")
+    return CheckoutRequest(feature, seats, client=info, **more)
+
+
+async def ask(pool, *arguments, at="beta", **more):
+    return (await pool.checkout(at, make_request(*arguments, **more)))[1]
+
+
+async def take(pool, *arguments, **more):
+    answer = await ask(pool, *arguments, **more)
+    assert isinstance(answer, Authorization), answer
+    return answer
+
+
+async def in_use(pool):
+    await pool.advance(0.3)
+    state = pool.server(pool.leader).state
+    assert not check_invariants(state)
+    ledgers = (pool.server(name).grants.ledger for name in pool.running)
+    held = state.table.features["units"].commuters
+    return held + sum(each.in_use.get("units", 0) for each in ledgers)
+
+
+async def install_policy(pool, *rules):
+    text = "number: 1\nrules:\n" + "".join(f"- {{{rule}}}\n" for rule in rules)
+    answer = await pool.server(pool.leader).admin.changes.install_policy(PolicyRequest(text))
+    assert not isinstance(answer, Problem), answer
+    await pool.advance(1.0)
+
+
+async def test_a_group_pays_once_after_a_namesake_from_another_domain_has_left(pool):
+    async with pool:
+        await pool.install({"units": 100}, prices=LEVELED)
+        namesake = await take(pool, "mesh", user="ann@acme.com")
+        await take(pool, "mesh", user="ann@other.org")
+        await pool.checkin("beta", namesake.token)
+        await take(pool, "mesh", user="ann@other.org")
+        assert await in_use(pool) == 21
+
+
+async def test_replacing_a_checkout_through_an_alternative_keeps_its_time_limit(pool):
+    async with pool:
+        await pool.install({"pro": 1, "lite": 1})
+        await install_policy(pool, "max_time: lite, for: everyone, time: 10m")
+        await take(pool, "pro", user="bob")
+        old = await take(pool, "lite")
+        await pool.advance(5.0)
+        new = await take(pool, "pro", alternatives=["lite"], instead_of=old.token)
+        assert (new.feature, new.ends_in < 596) == ("lite", True)
+
+
+async def test_another_feature_does_not_inherit_the_time_limit(pool):
+    async with pool:
+        await pool.install({"pro": 1, "lite": 1})
+        await install_policy(
+            pool,
+            "max_time: lite, for: everyone, time: 10m",
+            "max_time: pro, for: everyone, time: 1h",
+        )
+        old = await take(pool, "lite")
+        new = await take(pool, "pro", alternatives=["lite"], instead_of=old.token)
+        assert (new.feature, new.ends_in > 3000) == ("pro", True)
+
+
+@pytest.mark.parametrize("price", [LEVELED[1], PriceCode("mesh", "units", 21, count=1)])
+async def test_a_checkout_that_changes_its_id_in_a_failover_stays_counted(pool, price):
+    async with pool:
+        await pool.install({"units": 100}, prices=[price])
+        seat = await take(pool, "mesh", id="x")
+        other = await take(pool, "units", id="x", user="bob", at="gamma")
+        pool.crash("beta")
+        await pool.until(lambda: not pool.server("gamma").state.servers["beta"].is_active, "down")
+        adopted = await heartbeat_and_confirm(pool, "gamma", seat.token)
+        await pool.checkin("gamma", other.token)
+        assert await in_use(pool) == 21
+        assert list(pool.server("gamma").state.rights.held) == [adopted.id]
+
+
+async def test_long_polls_with_alternatives_keep_their_order(pool):
+    async def poll(user):
+        request, began_s = make_request("mesh", user=user, wait=40.0), pool.now()
+        while isinstance(answer := (await pool.checkout("alpha", request))[1], Problem):
+            assert answer.code == "no_seats", answer
+            request.waited = pool.now() - began_s
+        return answer
+
+    async with pool:
+        await pool.install({"units": 21, "mesh": 1}, prices=LEVELED)
+        own, paid = [await take(pool, "mesh", user="bob") for _ in range(2)]
+        first = asyncio.ensure_future(poll("ann"))
+        await pool.advance(3.0)
+        second = asyncio.ensure_future(poll("cid"))
+        for _ in range(8):  # Only the first request has been repeated after that.
+            await pool.heartbeat("beta", own.token, paid.token)
+            await pool.advance(4.8)
+        await pool.checkin("beta", paid.token)
+        await pool.advance(1.0)
+        assert (first.done(), second.done()) == (True, False)
+        await pool.checkin("beta", own.token)
+        assert not (await second).paid
+
+
+async def test_a_covered_checkout_is_not_paid_for_by_a_cheaper_one_with_its_id(pool, monkeypatch):
+    monkeypatch.setattr(quota_shares, "BUSY_PER_S", 0)
+    async with pool:
+        await pool.install({"units": 42}, prices=LEVELED)
+        await pool.checkin("beta", (await take(pool, "mesh")).token)
+        await pool.advance(0.2)
+        covered = await take(pool, "mesh", id="x")
+        await take(pool, "view", id="x", at="gamma")
+        await pool.advance(6.0)
+        assert await in_use(pool) == 21
+        pool.crash("beta")
+        await pool.until(lambda: not pool.server("alpha").state.servers["beta"].is_active, "down")
+        assert (await heartbeat_and_confirm(pool, "alpha", covered.token)).status == "converted"
