@@ -10,9 +10,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-PRICES_SINCE = 4
-"""The first state version in which a license may have price codes."""
-
 PriceSteps = tuple[tuple[int, int], ...]
 """A price table: (up to this many seats, units), in ascending order."""
 

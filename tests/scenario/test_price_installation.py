@@ -287,6 +287,33 @@ async def test_a_policy_may_name_products(rule, warning):
         assert any(line.startswith("policy 1, line 3") for line in lines) != bool(warning)
 
 
+@pytest.mark.parametrize(
+    ("rule", "affected"),
+    [
+        ("{limit: sim, for: everyone, each: 1}", ["ann"]),
+        ("{limit: units, for: everyone, each: 24}", ["ann", "bob"]),
+        ("{limit: '*', for: everyone, each: 2}", []),
+        ("{deny: sim, for: bob}", ["bob"]),
+        ("{deny: units, for: bob}", ["bob"]),
+        ("{allow: sim, for: ann}\n- {deny: '*', for: everyone}", ["bob"]),
+        ("{max_time: units, for: everyone, time: 1m}", ["ann", "bob"]),
+        (
+            "{max_time: sim, for: ann, time: 9d}\n- {max_time: units, for: everyone, time: 1m}",
+            ["bob"],
+        ),
+    ],
+)
+async def test_a_policy_preview_finds_holders_under_either_name(rule, affected):
+    async with a_pool(ttl_s=600.0, tick_s=0.5) as pool:
+        await install(pool, UNITS, SIM)
+        for user in ("ann", "ann", "bob"):
+            await take(pool, "sim", user)
+        await pool.advance(61.0 if "max_time" in rule else 2.0)
+        request = PolicyRequest(f"number: 1\nrules:\n- {rule}")
+        preview = await pool.server("alpha").admin.policy_preview.preview(request)
+        assert [name for each in preview.rules for name in each.refused] == affected
+
+
 async def test_a_restored_pool_has_its_prices_and_counts_offline_products():
     codes = UNITS, SIM | {"count": 2}
     async with a_pool() as lost:
