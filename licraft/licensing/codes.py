@@ -126,8 +126,8 @@ class _CodePayload(Struct, forbid_unknown_fields=True, omit_defaults=True):
                 raise LicenseError("`level`, `add_up` and `order` need `paid_with` and `price`")
             if self.count is None:
                 raise LicenseError(
-                    "the license code's payload is wrong: it needs a `count`, or `paid_with` and "
-                    "`price`"
+                    "the license code's payload is wrong: `$.count` may be null only in a code "
+                    "with `paid_with` and `price`"
                 )
             return None
         if self.paid_with == self.feature:
