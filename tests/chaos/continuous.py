@@ -15,15 +15,16 @@ import sys
 import tempfile
 import time
 import traceback
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from support.over_issue import now
 from support.processes import POOL
 from support.proxies import PREFIX, LoadBalancer
+from support.token_model import Code
 
 from chaos.administrator import Administrator
 from chaos.client_processes import ClientProcesses
@@ -57,6 +58,9 @@ RAW = 15
 EXPIRES_DAYS = 4
 """When one feature's code expires: sooner than some clocks are moved, so that it would show."""
 
+PRODUCTS = (("mesh", 1), ("solve", 3), ("batch", 1), ("view", 1), ("batch", 2))
+"""What the clients that pay with units ask for, in turn."""
+
 FAR_PART = 0.15
 SETTLED_S = 30.0
 _TICK_S = 0.1
@@ -81,22 +85,37 @@ class Run:
 
     @property
     def wishes(self) -> list[SeatDemand]:
-        """The demand of each client: one in five wants three seats of sim, the others one of
-        cad.
+        """The demand of each client.
+
+        One in five wants three seats of sim, two want a product, and the others one seat of cad.
+        Each user of products runs all of `PRODUCTS`.
         """
-        threes = self.holders // 5
-        return [
-            SeatDemand("sim", 3, "") if i < threes else SeatDemand("cad", 1, "")
-            for i in range(self.holders)
+        fifth, kinds = self.holders // 5, len(PRODUCTS)
+        wishes = [SeatDemand("sim", 3, "")] * fifth
+        wishes += [
+            SeatDemand(*PRODUCTS[i % kinds], "", user=f"user{i // kinds}") for i in range(2 * fifth)
         ]
+        return wishes + [SeatDemand("cad", 1, "")] * (self.holders - len(wishes))
+
+    @property
+    def prices(self) -> tuple[Code, ...]:
+        """The price codes. The raw clients ask for solve, with up to five seats."""
+        cap = max(1, self.holders // 25)
+        return (
+            Code("solve", 6 * cap, "units", "1:2,3:4,5:5"),
+            Code("mesh", cap, "units", 7, "user"),
+            Code("view", None, "units", 2, "user"),
+            Code("batch", None, "units", "1:3,2:5,9:6", "user", add_up=True),
+        )
 
     @property
     def seats(self) -> dict[str, int]:
         """The license: fewer seats than would be wanted at once."""
         threes = self.holders // 5
         return {
-            "cad": max(1, round((self.holders - threes) * SHORT)),
+            "cad": max(1, round((self.holders - 3 * threes) * SHORT)),
             "sim": max(3, round(3 * threes * SHORT)),
+            "units": max(7, round(5 * threes * SHORT)),
         }
 
 
@@ -167,7 +186,7 @@ def _play(what: Run, machine: Machine, keeper: HistoryWriter):
         proxies = _configure_proxies(what, machine, pool)
         pool.start()
         pool.wait_ready(within_s=SETTLED_S)
-        install(pool, what.seats)
+        install(pool, what.seats, what.prices)
         for side, proxy in proxies.items():
             stack.callback(shutil.copy, proxy.log, what.directory / f"{what.proxy}-{side}.log")
             stack.callback(proxy.close)
@@ -205,10 +224,11 @@ def _began(what: Run, pool: ChaosPool) -> Began:
         what.lease_s,
         what.ttl_s,
         what.length_s,
+        what.prices,
     )
 
 
-def install(pool: ChaosPool, seats: Mapping[str, int]):
+def install(pool: ChaosPool, seats: Mapping[str, int], prices: Sequence[Code]):
     """Give the pool its license; the code of one feature expires in a few days."""
     expires = (datetime.now(UTC) + timedelta(days=EXPIRES_DAYS)).date()
     dated = max(seats)
@@ -222,6 +242,7 @@ def install(pool: ChaosPool, seats: Mapping[str, int]):
         )
         for feature, count in seats.items()
     ]
+    codes += [make_code(pool.vendor, pool=POOL, **asdict(price)) for price in prices]
     text = write_license_file(POOL, 1, [read_code(code, [pool.vendor.public]) for code in codes])
     answer = pool.ask(pool.names[0], "PUT", "/v1/license", content=text.encode())
     assert answer.status == 200, answer
@@ -282,6 +303,7 @@ def _start_clients(
                 keep_in=str(what.directory),
                 raw=raw,
                 ca=ca,
+                raw_features=("cad", "sim", "solve"),
             )
             crowd.gather(orders, _enter(machine, side), pool.environ)
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import IO, Any, TypeVar
 
 import msgspec
+from support.token_model import Code
 
 T = TypeVar("T")
 
@@ -23,7 +24,10 @@ class Entry(msgspec.Struct, frozen=True, tag_field="is", tag=str.lower):
 
 
 class Began(Entry, frozen=True):
-    """The start of a run. `seats` is the license, `started` the UTC time, `command` repeats it."""
+    """The start of a run, at the UTC time `started`. `command` repeats it.
+
+    `seats` and `prices` are the license. Each product has one price code, and no seats of its own.
+    """
 
     at_s: float
     started: str
@@ -35,6 +39,7 @@ class Began(Entry, frozen=True):
     lease_s: float
     ttl_s: float
     length_s: float
+    prices: tuple[Code, ...] = ()
 
 
 class Broken(Entry, frozen=True):
@@ -89,12 +94,13 @@ class Exited(Entry, frozen=True):
 
 
 class Count(Entry, frozen=True):
-    """A feature's seat counts as reported by a server."""
+    """A feature's seat counts as reported by a server. `leveled` is what its groups hold."""
 
     at_s: float
     feature: str
     in_use: int
     deployed: int
+    leveled: int = 0
 
 
 class Held(Entry, frozen=True):
@@ -111,6 +117,7 @@ class Held(Entry, frozen=True):
     renewed_s: float
     server: str
     lost: str = ""
+    user: str = ""
 
 
 class Denied(Entry, frozen=True):

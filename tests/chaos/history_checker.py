@@ -5,14 +5,17 @@ no majority of servers was healthy for as long as a failover may take.
 """
 
 import bisect
-from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
+
+from support.token_model import Use, exceeded_caps, group_charges, units_in_use
 
 from chaos.history import (
     Audited,
     Checked,
+    Count,
     Denied,
     Exited,
     Fault,
@@ -39,6 +42,8 @@ _MAX_LISTED = 50
 
 CHECKS: Mapping[str, str] = {
     "over-issue": "Holders never relied on more seats than exist",
+    "caps": "Holders never relied on more seats of a product than its cap",
+    "leveling": "The pool never charged the groups more than their programs can cost",
     "lost seats": "No holder lost a seat while a majority of servers was healthy",
     "grants": "A pool with a healthy majority keeps granting seats",
     "come back": "Every server serves again after its fault has ended",
@@ -95,6 +100,8 @@ def check_history(history: History) -> CheckResults:
     whole = healthy_majority_spans(history)
     found = [
         *_over_issue(history),
+        *_cap_violations(history),
+        *_leveling_violations(history),
         *_lost_seat_violations(history, whole),
         *_grant_gap_violations(
             history, [span for s in whole for span in _subtract_spans(s, _drained(history))]
@@ -210,12 +217,20 @@ def limits(history: History, feature: str) -> list[Limit]:
 
 
 def held_over_time(history: History, feature: str) -> list[tuple[float, int]]:
-    """Return a step function of the seats of a feature that the holders report relying on."""
+    """Return a step function of the seats of a feature that the holders report relying on.
+
+    It includes the price of the products that are paid with the feature.
+    """
     changes: Counter[float] = Counter()
     for held in history.all(Held):
         if held.feature == feature and held.until_s > held.from_s:
             changes[held.from_s] += held.count
             changes[held.until_s] -= held.count
+    before = 0
+    for at_s, uses in _products_over_time(history, feature):
+        units = units_in_use(uses)[feature]
+        changes[at_s] += units - before
+        before = units
     seats, found = 0, []
     for at_s in sorted(changes):
         seats += changes[at_s]
@@ -223,9 +238,63 @@ def held_over_time(history: History, feature: str) -> list[tuple[float, int]]:
     return found
 
 
+def _products_over_time(history: History, paid_with: str) -> Iterator[tuple[float, list[Use]]]:
+    """Yield the running programs that pay with a feature, whenever one starts or ends."""
+    codes = {code.feature: code for code in history.began.prices if code.paid_with == paid_with}
+    changes: dict[float, Counter[Use]] = defaultdict(Counter)
+    for held in history.all(Held):
+        if held.feature in codes and held.until_s > held.from_s:
+            use = Use(codes[held.feature], held.count, held.user)
+            changes[held.from_s][use] += 1
+            changes[held.until_s][use] -= 1
+    running: Counter[Use] = Counter()
+    for at_s in sorted(changes):
+        running += changes[at_s]
+        yield at_s, list(running.elements())
+
+
+def _cap_violations(history: History) -> list[Violation]:
+    found = []
+    for feature in history.began.seats:
+        before: list[str] = []
+        for at_s, uses in _products_over_time(history, feature):
+            exceeded = exceeded_caps(history.began.prices, uses)
+            found += [Violation("caps", at_s, text) for text in exceeded if not before]
+            before = exceeded
+    return found
+
+
+def _most_leveled_units(history: History) -> Counter[str]:
+    """Return what the groups would hold if all users ran their most expensive programs.
+
+    This bound does not depend on when the pool learns that a program has ended.
+    """
+    users = {held.user for held in history.all(Held) if held.user}
+    uses = []
+    for code in history.began.prices:
+        seats = int(str(code.price).split(",")[-1].partition(":")[0]) if code.add_up else 1
+        uses += [Use(code, seats, user) for user in users]
+    most: Counter[str] = Counter()
+    for (feature, *_), charge in group_charges(uses).items():
+        most[feature] += charge
+    return most
+
+
+def _leveling_violations(history: History) -> list[Violation]:
+    most = _most_leveled_units(history)
+    over = [count for count in history.all(Count) if count.leveled > most[count.feature]]
+    return [
+        Violation(
+            "leveling", c.at_s, f"the groups held {c.leveled} {c.feature}, not {most[c.feature]}"
+        )
+        for c in over[:1]
+    ]
+
+
 def _over_issue(history: History) -> list[Violation]:
     found = []
     features = {held.feature for held in history.all(Held)} | set(history.began.seats)
+    features -= {code.feature for code in history.began.prices}
     for feature in sorted(features):
         allowed = limits(history, feature)
         over = False

@@ -81,9 +81,8 @@ class ServerMonitor:
 
     def _count(self, features: Any):
         for feature in (features or {}).get("features", []):
-            self._keeper.note(
-                Count(now(), feature["feature"], int(feature["in_use"]), int(feature["deployed"]))
-            )
+            counts = feature["in_use"], feature["deployed"], feature.get("leveled", 0)
+            self._keeper.note(Count(now(), feature["feature"], *counts))
 
 
 WELL = ("serving", "draining")

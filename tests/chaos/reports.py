@@ -57,13 +57,14 @@ class SeatDemand(msgspec.Struct, frozen=True):
     count: int
     home: str
     hungry: bool = False
+    user: str = "chaos"
 
 
 class ClientConfig(msgspec.Struct, frozen=True):
     """The configuration of one client process, whose holders arrive within `start_s`.
 
     Visitors write their history to the directory `keep_in`. `raw` is the number of plain HTTP
-    clients that run beside them. `ca` is the CA file for `https` URLs.
+    clients that run beside them, and ask for `raw_features`. `ca` is the CA file for `https` URLs.
     """
 
     side: str
@@ -75,6 +76,7 @@ class ClientConfig(msgspec.Struct, frozen=True):
     keep_in: str = ""
     raw: int = 0
     ca: str = ""
+    raw_features: tuple[str, ...] = ()
 
 
 class Tally(msgspec.Struct, frozen=True):

@@ -1,15 +1,19 @@
 """The history checker detects each kind of violation, and excuses those that a fault explains."""
 
 import pytest
+from msgspec.structs import replace
+from support.token_model import Code
 
 from chaos.histories import LENGTH_S, SERVERS, fault, held, quiet
 from chaos.history import (
     AnyEntry,
     Audited,
     Checked,
+    Count,
     Denied,
     Exited,
     Finding,
+    Held,
     Order,
     Seen,
     Stalled,
@@ -29,6 +33,31 @@ def seen(server: str, *conditions: tuple[float, str]) -> list[AnyEntry]:
 
 def checks(*entries: AnyEntry) -> list[str]:
     return [violation.check for violation in check_history(quiet(*entries)).violations]
+
+
+def running(product: str, user: str, from_s: float = 100.0, until_s: float = 105.0) -> Held:
+    return replace(held(from_s, until_s), feature=product, user=user)
+
+
+@pytest.mark.parametrize(
+    ("entries", "broken"),
+    [
+        ([running("mesh", "ann"), running("mesh", "ann"), running("view", "ann")], []),
+        ([running("mesh", "ann"), running("mesh", "bob", 105.0, 106.0)], []),
+        ([running("mesh", "ann"), running("mesh", "bob", 104.0, 106.0)], ["over-issue"]),
+        ([running("mesh", "ann"), running("view", "bob")], []),
+        ([running("mesh", "ann"), replace(running("units", ""), count=4)], ["over-issue"]),
+        ([running("mesh", "ann")] * 3, ["caps"]),
+        ([running("view", "ann"), Count(101.0, "units", 7, 10, 7)], []),
+        ([running("view", "ann"), Count(101.0, "units", 9, 10, 9)], ["leveling"]),
+    ],
+)
+def test_units_caps_and_charges_are_checked(entries, broken):
+    history = quiet(*entries)
+    prices = Code("mesh", 2, "units", 7, "user"), Code("view", None, "units", 2, "user")
+    began = replace(history.began, seats={"cad": 2, "units": 10}, prices=prices)
+    entries = [began if entry is history.began else entry for entry in history.entries]
+    assert [each.check for each in check_history(history_of(entries)).violations] == broken
 
 
 def test_uneventful_run_has_no_violation():

@@ -69,7 +69,11 @@ class Visitor:
             await asyncio.sleep(self._random.uniform(*_PAUSES_S) * _quiet(now()))
             self._random.shuffle(self._urls)
             client = AsyncClient(
-                self._urls, self._token, verify=self._verify, user="chaos", close_timeout_s=2.0
+                self._urls,
+                self._token,
+                verify=self._verify,
+                user=self._wish.user,
+                close_timeout_s=2.0,
             )
             try:
                 await self._visit(client)
@@ -129,6 +133,7 @@ class Visitor:
                 self._sent_s,
                 self._server,
                 lost,
+                self._wish.user,
             )
         )
 
@@ -171,7 +176,7 @@ async def _run():
     visitors = [
         Visitor(orders, wish, random.Random(chance.random()), keeper) for wish in orders.wishes
     ]
-    features = sorted({wish.feature for wish in orders.wishes})
+    features = orders.raw_features
     raw = Holders(
         list(orders.urls.values()), orders.token, features, orders.raw, orders.seed, orders.ca
     )
