@@ -576,7 +576,7 @@ SERVER_MUTANTS = [
         {(GrantManager, "expire_checkouts"): expire_during_handover},
         40,
         {**MOVES, "faults": ("bad log",), "calm_s": 2.0, "wanders": 0.5, "heartbeats": LAZY},
-        first_seed=26,
+        first_seed=27,
     ),
     Mutation(
         "grants the seats of what is being handed over",
