@@ -26,6 +26,7 @@ from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.commands import Adopt, Command, ForgetMoves, LogEntry, ServerDown
 from licraft.core.events import AppliedEntry, CheckoutMoved, ServerCameUp
 from licraft.core.ledger import LedgerCheckout
+from licraft.core.prices import Product
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import HeartbeatResult
 from licraft.server.checkout.failover import FailoverHandler
@@ -291,6 +292,7 @@ def received_and_not_renewed(
     client: ClientIdentity,
     details: TokenDetails = (),
     since_s: float = 0.0,
+    product: Product | None = None,
 ):
     """A handover does not renew a checkout whose id is already in the ledger."""
     if self.ledger.get(id) is None:
