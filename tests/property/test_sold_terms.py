@@ -298,7 +298,9 @@ MUTANTS = [
         {(pool_held_seats, "_forbids_write_off"): lambda state, id: False},
         first_seed=14,
     ),
-    Mutant("the pool's ttl applies", {(license_proofs, "_limit_ttl"): lambda ttl_s, terms: ttl_s}),
+    Mutant(
+        "the pool's ttl applies", {(license_proofs, "_limit_ttl"): lambda ttl_s, max_ttl_s: ttl_s}
+    ),
     Mutant(
         "any code decides about sharing",
         {(SharedSeatManager, "_allows_sharing_rule"): lambda self, feature, options: True},
