@@ -26,7 +26,7 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.commands import Adopt, EndRights, HandOver, TakeRight
 from licraft.core.leveling import make_member
-from licraft.core.prices import PRICES_SINCE, Product, ProductClaim, ProductDemand
+from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.licensing.prices import build_price
 
 UNITS = "units"
@@ -63,7 +63,7 @@ class Program:
 class LevelingMachine(RuleBasedStateMachine):
     def __init__(self):
         super().__init__()
-        self.pool = pools.Pool(knows=PRICES_SINCE)
+        self.pool = pools.Pool(knows=4)
         for name in pools.NAMES:
             self.pool.renew(name)
         self.programs: dict[str, Program] = {}

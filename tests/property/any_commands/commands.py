@@ -30,7 +30,7 @@ from licraft.core.pool_held_seats import (
     job_of_checkout,
     job_step_checkout_id,
 )
-from licraft.core.prices import PRICES_SINCE, Price, Product, ProductClaim, ProductDemand
+from licraft.core.prices import Price, Product, ProductClaim, ProductDemand
 from licraft.core.state import PoolState, ServerState
 
 T = TypeVar("T")
@@ -147,14 +147,14 @@ class Scene:
     @property
     def product(self) -> Product | None:
         """Return the label of a checkout that was paid with units, if the pool supports prices."""
-        if self.state.version < PRICES_SINCE or self.random.random() < 0.6:
+        if self.state.version < 4 or self.random.random() < 0.6:
             return None
         return Product("mesh", self.few, self.random.random() < 0.3)
 
     @property
     def product_demand(self) -> ProductDemand | None:
         """Return the claim for a product, which may have a cap and be leveled."""
-        if self.state.version < PRICES_SINCE or self.random.random() < 0.3:
+        if self.state.version < 4 or self.random.random() < 0.3:
             return None
         claim, group = ProductClaim("mesh", self.few), self.one_of("", "ann", "ann", "bob")
         if group:
