@@ -140,7 +140,7 @@ class LevelingMachine(RuleBasedStateMachine):
         if to == program.server or not self.is_up(to):
             return
         use, issuer = program.use, self.state.servers[program.server]
-        product = Product(use.code.feature, use.seats, use.group is not None)
+        product = Product(use.code.feature, use.seats, use.user if use.group else "")
         moved = id, UNITS, program.own_units, CLIENT, issuer.name
         if issuer.is_active:
             incarnation = self.state.servers[to].incarnation
