@@ -18,6 +18,7 @@ from operator import attrgetter
 from typing import Any
 
 from licraft.core import product_version
+from licraft.core.named_users import DEFAULT_REASSIGN_S
 from licraft.core.prices import Price
 from licraft.core.product_version import SeatsByVersion
 from licraft.core.seat_distribution import split_seats_evenly
@@ -27,6 +28,8 @@ REPLACES = "replaces"
 """The option that lists the codes that a code replaces. Codes that have it are cumulative."""
 OVERDRAFT = "overdraft"
 """The option that allows seats beyond a code's count. It applies only along with `REPLACES`."""
+UNCOUNTED_SEATS = 10**9
+"""The seats that stand for no limit, so that an uncounted feature needs no rules of its own."""
 _CODE = re.compile(r"LIC1\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+")
 
 
@@ -79,6 +82,26 @@ class LicenseCode:
     """For how many days after `expires` a client keeps a seat. None stands for the default."""
     price: Price | None = field(default=None, metadata=added_in_version(4))
     """Set for a price code, whose `count` is 0 because it grants no seats."""
+    is_uncounted: bool = field(default=False, metadata=added_in_version(4))
+    """Whether the code sets no limit on seats. Its `count` is then `UNCOUNTED_SEATS`."""
+    named_users: int = field(default=0, metadata=added_in_version(4))
+    """How many different people may use the feature, or 0 if anyone may."""
+    reassign_after: int | None = field(default=None, metadata=added_in_version(4))
+    """Seconds from a named user's first checkout until someone else may get the place."""
+    machine: str | None = field(default=None, metadata=added_in_version(4))
+    """The ID of the only machine on which a node-locked code works."""
+    trial_days: int | None = field(default=None, metadata=added_in_version(4))
+    """For how many days a trial code works on a machine, from its first use there."""
+
+    @property
+    def is_local(self) -> bool:
+        """Whether this is a node-locked or trial code, which applications read and pools refuse."""
+        return self.machine is not None or self.trial_days is not None
+
+    @property
+    def reassign_s(self) -> int:
+        """`reassign_after`, or its default."""
+        return DEFAULT_REASSIGN_S if self.reassign_after is None else self.reassign_after
 
     @property
     def replaces(self) -> tuple[str, ...] | None:
@@ -117,7 +140,7 @@ class LicenseCode:
         """
         if not self.trusted:
             return CodeStatus.BAD_SIGNATURE
-        if self.pool is not None and self.pool != pool:
+        if self.is_local or (self.pool is not None and self.pool != pool):
             return CodeStatus.OTHER_POOL
         if pool_key is not None and self.pool_key not in (None, pool_key):
             return CodeStatus.OTHER_POOL

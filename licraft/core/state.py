@@ -19,6 +19,7 @@ from licraft.core.command_outcomes import CommandOutcome
 from licraft.core.flap_damping import is_flapping
 from licraft.core.ldap_groups import LdapState
 from licraft.core.license import NO_LICENSE, LicenseFile
+from licraft.core.named_users import NamedUserList
 from licraft.core.policy import NO_POLICY, PolicyFile
 from licraft.core.pool_held_seats import Booking, PoolHeldSeats
 from licraft.core.prices import ProductUse
@@ -261,6 +262,12 @@ class PoolState:
     In a backup, the last one is the pool that was backed up.
     """
     ldap: LdapState = field(default_factory=LdapState, metadata=added_in_version(4))
+    named_users: dict[str, NamedUserList] = field(
+        default_factory=dict, metadata=added_in_version(4)
+    )
+    """The lists of named users, by feature."""
+    named_users_due_s: int = field(default=0, metadata=added_in_version(4))
+    """When the place of a removed user may next become free, or 0 if there is none."""
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

@@ -23,7 +23,8 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from licraft.core.license import OVERDRAFT, REPLACES, LicenseCode
+from licraft.core.license import OVERDRAFT, REPLACES, UNCOUNTED_SEATS, LicenseCode
+from licraft.core.named_users import MAX_NAMED_USERS
 from licraft.core.prices import Price
 from licraft.errors import LicenseError
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
@@ -58,6 +59,10 @@ MIN_MAX_TTL_S = 30
 """With a shorter time to live, clients could not fail over in time."""
 MAX_MAX_TTL_S = 7 * 86_400
 MAX_GRACE_DAYS = 365
+MAX_TRIAL_DAYS = 365
+MAX_REASSIGN_S = 365 * 86_400
+MODEL_FIELDS = ("uncounted", "named_users", "reassign_after", "machine", "trial_days")
+"""The signed fields that select a license model other than floating seats."""
 LIMIT_FIELDS = ("max_ttl", "no_write_off", "grace_days")
 """The signed fields that servers before state version `LIMITS_SINCE` reject."""
 LIMITS_SINCE = 4
@@ -77,6 +82,9 @@ Options = Annotated[dict[OptionName, OptionValue], Meta(max_length=MAX_OPTIONS)]
 
 MaxTtl = Annotated[int, Meta(ge=MIN_MAX_TTL_S, le=MAX_MAX_TTL_S)]
 GraceDays = Annotated[int, Meta(ge=0, le=MAX_GRACE_DAYS)]
+NamedUsers = Annotated[int, Meta(ge=1, le=MAX_NAMED_USERS)]
+ReassignAfter = Annotated[int, Meta(ge=0, le=MAX_REASSIGN_S)]
+TrialDays = Annotated[int, Meta(ge=1, le=MAX_TRIAL_DAYS)]
 
 _PARSE_CACHE_SIZE = 10_000
 _MAX_KEYS_IN_MESSAGE = 3
@@ -116,6 +124,11 @@ class _CodePayload(Struct, forbid_unknown_fields=True, omit_defaults=True):
     level: str = ""
     add_up: bool = False
     order: Count = 1
+    uncounted: bool = False
+    named_users: NamedUsers | None = None
+    reassign_after: ReassignAfter | None = None
+    machine: Text | None = None
+    trial_days: TrialDays | None = None
 
     def parse_price(self) -> Price | None:
         """Return the price of a price code, or None for any other. Raises LicenseError."""
@@ -124,10 +137,10 @@ class _CodePayload(Struct, forbid_unknown_fields=True, omit_defaults=True):
                 raise LicenseError("a price code needs both `paid_with` and `price`")
             if self.level or self.add_up or self.order != 1:
                 raise LicenseError("`level`, `add_up` and `order` need `paid_with` and `price`")
-            if self.count is None:
+            if self.count is None and not (self.uncounted or self.machine or self.trial_days):
                 raise LicenseError(
                     "the license code's payload is wrong: `$.count` may be null only in a code "
-                    "with `paid_with` and `price`"
+                    "with `paid_with` and `price`, `uncounted`, `machine` or `trial_days`"
                 )
             return None
         if self.paid_with == self.feature:
@@ -196,6 +209,11 @@ def make_code(
     level: str | Iterable[str] | None = None,
     add_up: bool = False,
     order: int | None = None,
+    uncounted: bool = False,
+    named_users: int | None = None,
+    reassign_after: int | None = None,
+    machine: str | None = None,
+    trial_days: int | None = None,
 ) -> str:
     """Create a signed license code for `count` seats of `feature`, or for its price.
 
@@ -245,6 +263,11 @@ def make_code(
         **({"level": attributes} if (attributes := normalize_level(level or "")) else {}),
         **({"add_up": add_up} if add_up else {}),
         **({} if order in (None, 1) else {"order": order}),
+        **({"uncounted": True} if uncounted or (named_users and count is None) else {}),
+        **({} if named_users is None else {"named_users": named_users}),
+        **({} if reassign_after is None else {"reassign_after": reassign_after}),
+        **({} if machine is None else {"machine": machine}),
+        **({} if trial_days is None else {"trial_days": trial_days}),
     }
     try:
         body = msgspec.json.encode(payload, order="sorted")
@@ -517,7 +540,7 @@ def find_newer_fields(code: LicenseCode) -> list[str]:
     This reads the payload, because those servers also reject a field that is null or false.
     """
     payload = json.loads(_extract_payload(code.code))
-    return [name for name in (*LIMIT_FIELDS, *PRICE_FIELDS) if name in payload]
+    return [name for name in (*LIMIT_FIELDS, *PRICE_FIELDS, *MODEL_FIELDS) if name in payload]
 
 
 def distrust(code: LicenseCode, keys: Iterable[VendorPublicKey]) -> str:
@@ -558,7 +581,7 @@ def _parse_and_verify(code: str, keys: tuple[VendorPublicKey, ...]) -> tuple[Lic
         id=payload.id,
         vendor=payload.vendor,
         feature=payload.feature,
-        count=0 if price else payload.count or 0,
+        count=0 if price else payload.count or UNCOUNTED_SEATS,
         version=payload.version,
         starts=payload.starts,
         expires=payload.expires,
@@ -570,6 +593,11 @@ def _parse_and_verify(code: str, keys: tuple[VendorPublicKey, ...]) -> tuple[Lic
         no_write_off=payload.no_write_off,
         grace_days=payload.grace_days,
         price=price,
+        is_uncounted=price is None and payload.count is None,
+        named_users=payload.named_users or 0,
+        reassign_after=payload.reassign_after,
+        machine=payload.machine,
+        trial_days=payload.trial_days,
     )
     return read, signer
 

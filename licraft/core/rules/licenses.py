@@ -29,7 +29,7 @@ from licraft.core.license import (
 )
 from licraft.core.license_terms import terms_of_code
 from licraft.core.product_version import SeatsByVersion
-from licraft.core.rules import seat_borrowing
+from licraft.core.rules import named_users, seat_borrowing
 from licraft.core.rules.quota import begin_quota_recount
 from licraft.core.rules.registry import rule_for
 from licraft.core.state import PoolState
@@ -123,6 +123,8 @@ def sync_seats_with_license(
         # There may be 5,000 features, and most have no seats to distribute.
         if changed is not None and (changed.pending or changed.changing or changed.above_target):
             seat_borrowing.distribute_available_seats(state, changed, events)
+    if state.version >= 4:
+        named_users.sync_lists_with_license(state)
     events.append(LicenseChanged(state.license.sequence))
 
 

@@ -13,7 +13,7 @@ from datetime import date
 from licraft.core.command_outcomes import NO_EFFECT, CommandEffect, CommandOutcome
 from licraft.core.commands import SetClock
 from licraft.core.events import Event
-from licraft.core.rules import licenses
+from licraft.core.rules import licenses, named_users
 from licraft.core.rules.registry import rule_for
 from licraft.core.rules.wait_queue import record_log_index_timestamp
 from licraft.core.state import PoolState
@@ -44,6 +44,7 @@ def advance_pool_clock(state: PoolState, events: list[Event]) -> None:
         _record_clock_jump(state, state.clock_s - before_s)
     _sync_license_if_new_day(state, day, events)
     record_log_index_timestamp(state)
+    named_users.free_due_places(state)
 
 
 @rule_for(SetClock)

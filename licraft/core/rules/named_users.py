@@ -1,0 +1,140 @@
+"""Rules for the lists of named users (see `core.named_users`)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from math import ceil
+
+from licraft.core.command_outcomes import DONE, CommandOutcome, DenialCode, refused_outcome
+from licraft.core.events import Event
+from licraft.core.license import CodeStatus, license_code_statuses
+from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser
+from licraft.core.named_users import (
+    MAX_NAMED_USERS,
+    NamedUser,
+    NamedUserList,
+    is_valid_user_key,
+    user_key,
+)
+from licraft.core.rules.registry import rule_for
+from licraft.core.state import PoolState
+
+
+@rule_for(AssignUser)
+def assign_user(state: PoolState, command: AssignUser, events: list[Event]) -> CommandOutcome:
+    """Give a user a free place, or the one that the user had before a removal."""
+    outcome = _take_place(state, command.feature, command.user)
+    if outcome is DONE:
+        names = state.named_users[command.feature]
+        if (user := names.users[command.user]).is_removed:
+            # The user goes to the end of the list, so that nobody else is suspended instead.
+            del names.users[command.user]
+            names.users[command.user] = replace(user, free_at_s=0)
+            _update_suspensions(names)
+    return outcome
+
+
+@rule_for(RecordFirstUse)
+def record_first_use(
+    state: PoolState, command: RecordFirstUse, events: list[Event]
+) -> CommandOutcome:
+    """Start the vendor's waiting time for a user's place, which is assigned first if necessary."""
+    outcome = _take_place(state, command.feature, command.user)
+    if outcome is not DONE:
+        return outcome
+    names, now_s = state.named_users[command.feature], max(1, state.time_s)
+    user = names.users[command.user]
+    if not user.is_active:
+        return refused_outcome(DenialCode.LIMIT_REACHED, len(names.users))
+    if not user.first_used_s:
+        names.users[command.user] = replace(
+            user, first_used_s=now_s, reassign_at_s=now_s + names.reassign_s
+        )
+    return DONE
+
+
+def _take_place(state: PoolState, feature: str, name: str) -> CommandOutcome:
+    names = state.named_users.get(feature)
+    if names is None or not names.limit:
+        return refused_outcome(DenialCode.NOT_LICENSED)
+    if not is_valid_user_key(name):
+        return refused_outcome(DenialCode.INVALID_REQUEST)
+    if name not in names.users:
+        if not names.has_room:
+            return refused_outcome(DenialCode.LIMIT_REACHED, len(names.users))
+        names.users[name] = NamedUser(state.time_s)
+    return DONE
+
+
+@rule_for(RemoveUser)
+def remove_user(state: PoolState, command: RemoveUser, events: list[Event]) -> CommandOutcome:
+    """Remove a user. A place that was never used is free at once."""
+    names = state.named_users.get(command.feature)
+    user = None if names is None else names.users.get(command.user)
+    if names is None or user is None:
+        return refused_outcome(DenialCode.NOT_FOUND)
+    if not user.first_used_s:
+        del names.users[command.user]
+    elif not user.is_removed:
+        free_at_s = max(user.reassign_at_s, state.time_s + _longest_hold_s(state))
+        names.users[command.user] = replace(user, free_at_s=free_at_s, is_suspended=False)
+        state.named_users_due_s = min(state.named_users_due_s or free_at_s, free_at_s)
+    _update_suspensions(names)
+    return DONE
+
+
+def _longest_hold_s(state: PoolState) -> int:
+    """Return for how long, on the pool clock, a user can rely on a seat after being removed.
+
+    A server that has not applied the removal renews seats for at most one lease. A second lease
+    allows for the pool clock, which only advances when leases are renewed.
+    """
+    return ceil((state.longest_ttl_s + 2 * state.lease_s) * (1 + state.drift)) + 1
+
+
+def free_due_places(state: PoolState) -> None:
+    """Free the places of removed users whose time is over, and who hold no pool-held seats."""
+    now_s = state.time_s
+    if not 0 < state.named_users_due_s <= now_s:
+        return
+    holding: dict[tuple[str, str], int] = {}
+    for kept in state.kept.values():
+        if kept.feature in state.named_users:
+            holder = kept.feature, user_key(kept.client.user)
+            holding[holder] = max(holding.get(holder, 0), kept.free_s)
+    due = []
+    for feature, names in state.named_users.items():
+        for name, user in [each for each in names.users.items() if each[1].is_removed]:
+            if user.free_at_s > now_s:
+                due.append(user.free_at_s)
+            elif (feature, name) in holding:
+                due.append(now_s + _longest_hold_s(state))  # The seats may be returned early.
+            else:
+                del names.users[name]
+    state.named_users_due_s = min(due, default=0)
+
+
+def sync_lists_with_license(state: PoolState) -> None:
+    """Update the number of places and the waiting time of each list from today's valid codes."""
+    lists, codes = state.named_users, state.license.codes
+    for names in lists.values():
+        names.limit = names.reassign_s = 0
+    if any(code.named_users for code in codes):
+        which = (state.pool, state.pool_day, state.pool_key, state.version)
+        for code, status in zip(codes, license_code_statuses(state.license, *which), strict=True):
+            if code.named_users and status is CodeStatus.VALID:
+                names = lists.setdefault(code.feature, NamedUserList())
+                names.limit = min(names.limit + code.named_users, MAX_NAMED_USERS)
+                names.reassign_s = max(names.reassign_s, code.reassign_s)
+    for feature, names in list(lists.items()):
+        _update_suspensions(names)
+        if not (names.limit or names.users):
+            del lists[feature]
+
+
+def _update_suspensions(names: NamedUserList) -> None:
+    """Suspend the users who came last if the list is too long, and reinstate all others."""
+    current = (each for each in names.users.items() if not each[1].is_removed)
+    for position, (name, user) in enumerate(current):
+        if user.is_suspended != (is_over := 0 < names.limit <= position):
+            names.users[name] = replace(user, is_suspended=is_over)
