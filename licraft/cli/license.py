@@ -50,7 +50,7 @@ _COLUMNS: Columns[CodeView] = {
     "ID": lambda code: code.id,
     "FEATURE": lambda code: code.feature,
     "VERSION": lambda code: code.version,
-    "SEATS": lambda code: code.count or None,
+    "SEATS": lambda code: "uncounted" if code.uncounted else code.count or None,
     "STARTS": lambda code: code.starts,
     "EXPIRES": lambda code: code.expires,
     "POOL": lambda code: code.pool,
@@ -183,8 +183,9 @@ def verify(
     from licraft.core.license import license_code_statuses
     from licraft.licensing.codes import code_view
     from licraft.licensing.keys import load_public_keys
+    from licraft.licensing.license_checks import find_license_faults
     from licraft.licensing.license_file import parse_license_file, read_license_file
-    from licraft.licensing.price_checks import find_price_faults, raise_if_faults
+    from licraft.licensing.price_checks import raise_if_faults
 
     try:
         trusted = [key for path in keys for key in load_public_keys(path)]
@@ -194,7 +195,7 @@ def verify(
     with prefix_license_errors(file):
         name = pool_name if pool_name is not None else parse_license_file(text, trusted).pool
         read = read_license_file(text, trusted, name or "")
-        raise_if_faults(find_price_faults(read, name or "", today, pool_key))
+        raise_if_faults(find_license_faults(read, name or "", today, pool_key))
     statuses = license_code_statuses(read, name or "", today, pool_key)
     codes = [code_view(code, status) for code, status in zip(read.codes, statuses, strict=True)]
     if as_json:
@@ -241,7 +242,7 @@ def install(pool: PoolOptions, file: str, alone: bool, yes: bool) -> None:
     """
     text = read_license(file)
     with pool.create_client() as client:
-        with prefix_license_errors(file), _explain_older_servers():
+        with prefix_license_errors(file), _explain_older_servers(text):
             _confirm_seat_reductions(client, text, yes, alone=alone)
             installed = client.install_license(text, alone=alone)
         pool.print_result(installed, _format_install_result(text, installed.sequence))
@@ -298,7 +299,7 @@ def add_code(
         # This validates every code before any is added. A price needs its counted feature first.
         codes.sort(key=lambda text: read_code(text, ()).price is not None)
     what = "the code is" if len(codes) == 1 else f"{len(codes)} codes are"
-    with pool.create_client() as client, _explain_older_servers():
+    with pool.create_client() as client, _explain_older_servers(text):
         _confirm_seat_reductions(client, "\n".join(codes), yes)
         for text in codes:
             installed = client.add_code(text.strip(), distribution, threshold)
@@ -312,7 +313,7 @@ def add_code(
 
 
 def _print_codes(codes: Sequence[CodeView]) -> None:
-    """Print a table of license codes, with columns for limits and prices if there are any."""
+    """Print a table of license codes, with columns for limits, prices and models if there are any."""
     columns = dict(_COLUMNS)
     if any(code.max_ttl or code.no_write_off or code.grace_days is not None for code in codes):
         from licraft.licensing.codes import format_limits
@@ -322,13 +323,18 @@ def _print_codes(codes: Sequence[CodeView]) -> None:
         from licraft.licensing.prices import format_price
 
         columns["PRICE"] = lambda code: format_price(code) or None
+    if any(code.named_users for code in codes):
+        from licraft.licensing.license_models import format_model
+
+        columns["MODEL"] = lambda code: format_model(code) or None
     print_table(columns, codes, _OPTIONAL_COLUMNS)
 
 
 @contextmanager
-def _explain_older_servers() -> Iterator[None]:
-    """Add the remedy to the error with which an older server rejects a limit or a price."""
-    from licraft.licensing.codes import LIMIT_FIELDS
+def _explain_older_servers(text: str) -> Iterator[None]:
+    """Add the remedy to the error with which an older server rejects a limit, price or model."""
+    from licraft.licensing.codes import LIMIT_FIELDS, read_codes_in
+    from licraft.licensing.license_models import MODEL_FIELDS, explain_local_code
     from licraft.licensing.prices import PRICE_FIELDS
 
     try:
@@ -336,7 +342,15 @@ def _explain_older_servers() -> Iterator[None]:
     except LicenseError as error:
         unknown = set(re.findall("unknown field `(.*?)`", str(error)))
         # An older server stops at the first field that it rejects, which may be the missing cap.
-        if unknown.intersection(PRICE_FIELDS) or "got `null` - at `$.count`" in str(error):
+        is_count_null = "got `null` - at `$.count`" in str(error)
+        codes = list(read_codes_in(text)) if unknown or is_count_null else []
+        if local := next((code for code in codes if code.is_local), None):
+            raise LicenseError(explain_local_code(local)) from error
+        if unknown.intersection(MODEL_FIELDS) or (
+            is_count_null and any(code.is_uncounted for code in codes)
+        ):
+            what = "uncounted and named-user licenses"
+        elif unknown.intersection(PRICE_FIELDS) or is_count_null:
             what = "price codes"
         elif unknown.intersection(LIMIT_FIELDS):
             what = "this vendor limit"
@@ -489,6 +503,7 @@ NamedFile = tuple[str, "LicenseFile"]
 
 
 def _print_differences(rows: Sequence[dict[str, object]]) -> None:
+    from licraft.licensing.license_models import format_model
     from licraft.licensing.prices import format_price
 
     columns: dict[str, Callable[[dict[str, object]], object]] = {
@@ -498,8 +513,10 @@ def _print_differences(rows: Sequence[dict[str, object]]) -> None:
     columns["POOL KEY"] = lambda row: row["pool_key"] and f"{row['pool_key']:.8}..."
     if not any(row["pool_key"] for row in rows):
         del columns["POOL KEY"]
+    columns["SEATS"] = lambda row: "uncounted" if "uncounted" in row else row["count"] or None
+    if any("named_users" in row for row in rows):
+        columns["MODEL"] = lambda row: format_model(row) or None
     if any("price" in row for row in rows):
-        columns["SEATS"] = lambda row: row["count"] or None
         columns["PRICE"] = lambda row: format_price(row) or None
     print_table(columns, rows, ("STARTS", "POOL", "VERSION", "THRESHOLD"))
 
@@ -548,6 +565,7 @@ def _diff_license_codes(one: NamedFile, other: NamedFile) -> Iterator[dict[str, 
     among servers or a different borrowing threshold.
     """
     from licraft.core.seat_distribution import format_distribution
+    from licraft.licensing.license_models import model_fields
     from licraft.licensing.prices import price_fields
 
     def terms(code: LicenseCode) -> tuple[object, ...]:
@@ -563,6 +581,7 @@ def _diff_license_codes(one: NamedFile, other: NamedFile) -> Iterator[dict[str, 
                 if code.distribution
                 else None,
                 **price_fields(code),
+                **model_fields(code),
                 "code": code.code,
             }
 
@@ -579,6 +598,7 @@ def _warn_of_codes_for_other_pools(codes: Iterable[CodeView], pool: str) -> None
         else:
             cause = f"is only for the pool `{code.pool}`, and --pool was not given"
         what = "its price code" if code.paid_with else format_seats(code.count)
+        what = "its code" if code.uncounted else what
         print_message(f"{code.feature} {cause}: {what} cannot be used")
 
 
@@ -609,7 +629,7 @@ def _describe_code_replacements(
         waits = any(code.replaces is not None for code in old)
         left = [code for code in valid if waits or code.replaces is None]
         before, count = (sum(code.count for code in part) for part in (old, left))
-        if before > count or waits:
+        if (before > count or waits) and not any(code.uncounted for code in (*old, *left)):
             versions = ", ".join(sorted({code.version or "no version" for code in old}))
             yield (
                 f"{feature}: only {count} of {before + count} seats are valid: a code for version "
@@ -620,12 +640,16 @@ def _describe_code_replacements(
 
 def _format_code_seats(codes: Iterable[CodeView]) -> str:
     """Format the seats or prices of license codes, for example `2 seats for 2026 and 1 seat`."""
-    parts = [
-        (f"price {c.price} {c.paid_with}" if c.paid_with else format_seats(c.count))
-        + (f" for {c.version}" if c.version else "")
-        for c in codes
-    ]
+    parts = [_format_code_amount(c) + (f" for {c.version}" if c.version else "") for c in codes]
     return join_names(parts)
+
+
+def _format_code_amount(code: CodeView) -> str:
+    if code.paid_with:
+        return f"price {code.price} {code.paid_with}"
+    if code.named_users:
+        return f"{code.named_users} named user{'s' * (code.named_users != 1)}"
+    return "uncounted" if code.uncounted else format_seats(code.count)
 
 
 def _format_code_count(count: int) -> str:

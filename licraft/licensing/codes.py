@@ -11,10 +11,12 @@ and pool bindings are checked in `core.license`.
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
 import re
 import secrets
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import UTC, date, datetime, timedelta
 from difflib import get_close_matches
 from functools import lru_cache
@@ -28,8 +30,20 @@ from licraft.core.named_users import MAX_NAMED_USERS
 from licraft.core.prices import Price
 from licraft.errors import LicenseError
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
+from licraft.licensing.license_models import (
+    MAX_REASSIGN_S,
+    MAX_TRIAL_DAYS,
+    MODEL_FIELDS,
+    build_model_fields,
+    check_model_fields,
+    format_model,
+    model_fields,
+    model_terms,
+    normalize_machine,
+    parse_trial_days,
+)
 from licraft.licensing.lint import check_option_value
-from licraft.licensing.pasted_text import PREFIX, SIGNATURE_CHARS, long_dash, readings
+from licraft.licensing.pasted_text import PREFIX, SIGNATURE_CHARS, long_dash, readings, split_codes
 from licraft.licensing.prices import (
     PRICE_FIELDS,
     build_price,
@@ -59,10 +73,6 @@ MIN_MAX_TTL_S = 30
 """With a shorter time to live, clients could not fail over in time."""
 MAX_MAX_TTL_S = 7 * 86_400
 MAX_GRACE_DAYS = 365
-MAX_TRIAL_DAYS = 365
-MAX_REASSIGN_S = 365 * 86_400
-MODEL_FIELDS = ("uncounted", "named_users", "reassign_after", "machine", "trial_days")
-"""The signed fields that select a license model other than floating seats."""
 LIMIT_FIELDS = ("max_ttl", "no_write_off", "grace_days")
 """The signed fields that servers before state version `LIMITS_SINCE` reject."""
 LIMITS_SINCE = 4
@@ -86,6 +96,7 @@ NamedUsers = Annotated[int, Meta(ge=1, le=MAX_NAMED_USERS)]
 ReassignAfter = Annotated[int, Meta(ge=0, le=MAX_REASSIGN_S)]
 TrialDays = Annotated[int, Meta(ge=1, le=MAX_TRIAL_DAYS)]
 
+_MOVE_ID_SUFFIX = re.compile(r":moved-[0-9a-f]{6}$")
 _PARSE_CACHE_SIZE = 10_000
 _MAX_KEYS_IN_MESSAGE = 3
 _TEXT_FIELDS = ("vendor", "id", "feature", "version", "pool", "paid_with")
@@ -95,6 +106,11 @@ _SEAT_OPTIONS = {
     OVERDRAFT: "put it in the code of the counted feature",
 }
 """The options that a price code cannot have, with what to do instead."""
+_DURATION_PARSERS: dict[str, Callable[[object], float]] = {
+    "max_ttl": lambda value: parse_duration(value, MIN_MAX_TTL_S, MAX_MAX_TTL_S),
+    "reassign_after": lambda value: parse_duration(value, 0, MAX_REASSIGN_S),
+    "trial_days": parse_trial_days,
+}
 _CLEAN_CODE = re.compile(rf"{PREFIX}(\.[A-Za-z0-9_-]+){{2}}")
 _BYTE_OFFSET_SUFFIX = re.compile(r"\(byte (\d+)\)$")
 
@@ -178,6 +194,11 @@ class _LicenseCodeOrder(Struct, forbid_unknown_fields=True):
     level: str | list[str] | None = None
     add_up: bool | None = None
     order: Count | None = None
+    uncounted: bool | None = None
+    named_users: NamedUsers | None = None
+    reassign_after: str | int | None = None  # Seconds, or a duration such as "30d".
+    machine: str | None = None
+    trial_days: str | int | None = None  # Days, or a duration such as "2w".
 
 
 class _OrderWithCustomer(_LicenseCodeOrder):
@@ -235,6 +256,12 @@ def make_code(
     the highest of their prices. With `add_up`, their seats are added before the price is looked up.
     Of a feature's price codes, the one with the lowest `order` (default 1) is tried first.
 
+    `uncounted` sets no limit on seats. `named_users` limits how many different people may use the
+    feature, and `reassign_after` is how many seconds after its first use a place may go to someone
+    else (default: one day). `machine`, a machine ID, makes a node-locked license, and `trial_days`
+    a trial. Applications read those two themselves, and pools refuse them. `count` is optional with
+    `named_users`, `machine` and `trial_days`.
+
     Raises LicenseError for anything that `read_code` would reject.
     """
     if pool_key is not None and not re.fullmatch(_POOL_KEY, str(pool_key)):
@@ -263,11 +290,14 @@ def make_code(
         **({"level": attributes} if (attributes := normalize_level(level or "")) else {}),
         **({"add_up": add_up} if add_up else {}),
         **({} if order in (None, 1) else {"order": order}),
-        **({"uncounted": True} if uncounted or (named_users and count is None) else {}),
-        **({} if named_users is None else {"named_users": named_users}),
-        **({} if reassign_after is None else {"reassign_after": reassign_after}),
-        **({} if machine is None else {"machine": machine}),
-        **({} if trial_days is None else {"trial_days": trial_days}),
+        **build_model_fields(
+            count,
+            uncounted=uncounted,
+            named_users=named_users,
+            reassign_after=reassign_after,
+            machine=machine,
+            trial_days=trial_days,
+        ),
     }
     try:
         body = msgspec.json.encode(payload, order="sorted")
@@ -306,7 +336,7 @@ def _build_code_options(given: Mapping[str, str], replaces: Iterable[str]) -> di
 def sign_payload(key: VendorPrivateKey, payload: str | bytes) -> str:
     """Create a signed license code from a JSON object that holds the arguments of `make_code`.
 
-    `feature` is required, and either `count` or `paid_with` and `price`. Dates are "YYYY-MM-DD".
+    `feature` is required, and `count` unless `make_code` does without it. Dates are "YYYY-MM-DD".
     `expires` may also be a duration such as "30d", which means 30 whole days from `starts` or from
     tomorrow. If `renews` holds an old code, the new code starts when the old one ends and inherits
     any terms that are not given. Raises LicenseError.
@@ -341,10 +371,8 @@ def sign_order(key: VendorPrivateKey, order: Mapping[str, Any], today: date) -> 
     old = (
         read_code_to_renew(text, key) if (text := fields.pop("renews", None)) is not None else None
     )
-    is_priced = any(fields.get(name) is not None for name in ("paid_with", "price"))
-    for name in ("feature", *(("paid_with", "price") if is_priced else ("count",))):
-        if fields.get(name) is None and old is None:
-            raise LicenseError(f"the payload is wrong: Object missing required field `{name}`")
+    if old is None and (name := find_missing_term(fields)):
+        raise LicenseError(f"the payload is wrong: Object missing required field `{name}`")
     for name in ("starts", "expires"):
         value = fields[name]
         if value is not None and not isinstance(value, date):
@@ -355,12 +383,26 @@ def sign_order(key: VendorPrivateKey, order: Mapping[str, Any], today: date) -> 
                 )
             except ValueError as fault:
                 raise LicenseError(f"`{name}` is {shown(value)}; expected {fault}") from None
-    if (ttl := fields.get("max_ttl")) is not None:
-        try:
-            fields["max_ttl"] = int(parse_duration(ttl, MIN_MAX_TTL_S, MAX_MAX_TTL_S))
-        except ValueError as fault:
-            raise LicenseError(f"`max_ttl` is {shown(ttl)}; expected {fault}") from None
+    for name, parse in _DURATION_PARSERS.items():
+        if (value := fields.get(name)) is not None:
+            try:
+                fields[name] = int(parse(value))
+            except ValueError as fault:
+                raise LicenseError(f"`{name}` is {shown(value)}; expected {fault}") from None
     return make_renewal(key, old, **fields) if old else make_code(key, **fields)
+
+
+def find_missing_term(terms: Mapping[str, Any]) -> str:
+    """Return the name of an argument that `make_code` needs in addition to `terms`, or ""."""
+    given = {name for name, value in terms.items() if value is not None and value is not False}
+    needed = ["feature"]
+    if given & {"paid_with", "price"}:
+        needed += ["paid_with", "price"]
+    elif "reassign_after" in given:
+        needed.append("named_users")
+    elif given.isdisjoint(MODEL_FIELDS):
+        needed.append("count")
+    return next((name for name in needed if name not in given), "")
 
 
 def read_code_to_renew(text: str, key: VendorPrivateKey) -> LicenseCode:
@@ -394,7 +436,7 @@ def inherited_terms(old: LicenseCode) -> dict[str, Any]:
     options = {**old.program_options, **overdraft}
     price = {name: value for name, value in price_fields(old).items() if name in PRICE_FIELDS}
     same = {name: getattr(old, name) for name in names}
-    return {**same, **price, "count": signed_count(old), "options": options}
+    return {**same, **price, **model_terms(old), "count": signed_count(old), "options": options}
 
 
 def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
@@ -403,8 +445,18 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     Terms that are None or empty are inherited from the old code. The new code replaces the old one,
     so their seats do not add up, and starts when the old one expires. Its ID is the old ID plus the
     new expiration date, so repeating a renewal with the same terms produces the same code.
+
+    Another `machine` moves a node-locked license. The new code then starts immediately, and expires
+    with the old one unless `expires` is given.
     """
-    if old.expires is not None and terms.get("expires") is None:
+    machine = terms.get("machine")
+    if not old.is_local and (machine is not None or terms.get("trial_days") is not None):
+        raise LicenseError(
+            "the old code is for a pool, and a renewal cannot turn it into a node-locked or trial "
+            "license: create a new code"
+        )
+    machine = old.machine if machine is None else normalize_machine(machine)
+    if old.expires is not None and terms.get("expires") is None and machine == old.machine:
         raise LicenseError(
             f"the old code expires on {old.expires}: specify when the new code expires"
         )
@@ -420,13 +472,23 @@ def make_renewal(key: VendorPrivateKey, old: LicenseCode, **terms: Any) -> str:
     kept = {**inherited_terms(old), "starts": renewal_start_date(old)}
     if terms.get("level") is not None and not terms["level"]:
         kept["add_up"] = False
-    if terms.get("expires"):
-        id = f"{RENEWAL_ID_SUFFIX.sub('', old.id)}:{terms['expires']}"
-        kept["id"] = id if len(id) <= MAX_ID_CHARS else None
+    if terms.get("count") is not None:
+        kept["uncounted"] = False
+    elif terms.get("uncounted"):
+        kept["count"] = None
+        kept["options"].pop(OVERDRAFT, None)
+    id, stem = "", RENEWAL_ID_SUFFIX.sub("", old.id)
+    if machine != old.machine:
+        kept |= {"starts": None, "expires": old.expires}
+        move = hashlib.sha256(f"{old.id} {machine}".encode()).hexdigest()[:6]
+        id = f"{_MOVE_ID_SUFFIX.sub('', stem)}:moved-{move}"
+    elif terms.get("expires"):
+        id = f"{stem}:{terms['expires']}"
+    kept["id"] = id if 0 < len(id) <= MAX_ID_CHARS else None
     given = {
         name: value
         for name, value in terms.items()
-        if value or (name in (*LIMIT_FIELDS, *PRICE_FIELDS) and value is not None)
+        if value or (name in (*LIMIT_FIELDS, *PRICE_FIELDS, *MODEL_FIELDS) and value is not None)
     }
     replaces = dict.fromkeys((old.id, *given.pop("replaces", ())))
     return make_code(key, **{**kept, **given}, replaces=replaces)
@@ -482,6 +544,13 @@ def read_code(text: str, keys: Iterable[VendorPublicKey]) -> LicenseCode:
         raise fault
 
 
+def read_codes_in(text: str) -> Iterator[LicenseCode]:
+    """Yield the well-formed license codes in a text, without verifying their signatures."""
+    for each in split_codes(text):
+        with suppress(LicenseError):
+            yield read_code(each, ())
+
+
 def vendor_of(code: LicenseCode, keys: Iterable[VendorPublicKey]) -> str:
     """Return the fingerprint of the vendor key in `keys` that signed a license code.
 
@@ -496,12 +565,12 @@ def vendor_of(code: LicenseCode, keys: Iterable[VendorPublicKey]) -> str:
 
 def code_view(code: LicenseCode, status: str) -> CodeView:
     """Convert a license code to its HTTP API representation."""
+    model = {"count": code.count, **model_fields(code)}
     return CodeView(
         id=code.id,
         vendor=code.vendor,
         feature=code.feature,
         version=code.version,
-        count=code.count,
         starts=code.starts.isoformat() if code.starts else None,
         expires=code.expires.isoformat() if code.expires else None,
         pool=code.pool,
@@ -514,14 +583,18 @@ def code_view(code: LicenseCode, status: str) -> CodeView:
         no_write_off=code.no_write_off,
         grace_days=code.grace_days,
         **price_fields(code),
+        **model,
     )
 
 
 def describe_code(code: LicenseCode) -> str:
     """Say what a license code grants, as in `5 of cad` or `sim at 25 units per seat`."""
-    if code.price is None:
-        return f"{code.count} of {code.feature}"
-    return f"{code.feature} at {format_price(code)}"
+    if code.price is not None:
+        return f"{code.feature} at {format_price(code)}"
+    seats = f"{code.count} of {code.feature}"
+    if code.is_uncounted:
+        seats = code.feature if format_model(code) else f"uncounted {code.feature}"
+    return f"{seats} ({model})" if (model := format_model(code)) else seats
 
 
 def format_limits(code: LicenseCode | CodeView) -> str:
@@ -656,6 +729,8 @@ def _parse_payload(body: bytes) -> _CodePayload:
     if msgspec.json.encode(payload, order="sorted") != body:
         _reject_duplicate_keys(body)
     _validate_text_fields(payload)
+    if any(getattr(payload, name) for name in MODEL_FIELDS) or payload.reassign_after == 0:
+        check_model_fields(msgspec.structs.asdict(payload))
     payload.parse_price()
     if payload.starts and payload.expires and payload.starts > payload.expires:
         raise LicenseError(

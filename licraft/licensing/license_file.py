@@ -31,8 +31,15 @@ import yaml
 from licraft.core.license import LicenseCode, LicenseFile
 from licraft.core.seat_distribution import format_distribution, parse_distribution
 from licraft.errors import LicenseError, TextError
-from licraft.licensing.codes import MAX_CODE_CHARS, describe_code, distrust, read_code
+from licraft.licensing.codes import (
+    MAX_CODE_CHARS,
+    describe_code,
+    distrust,
+    read_code,
+    read_codes_in,
+)
 from licraft.licensing.keys import VendorPublicKey
+from licraft.licensing.license_models import explain_local_code
 from licraft.licensing.quoting import first_of, one_line, shown
 from licraft.schema.fields import MAX_LICENSE_BYTES
 from licraft.util.strict_yaml import YamlDocument, YamlError, read_document
@@ -121,10 +128,13 @@ def write_license_file(
     """Return the text of a license file with the given license codes.
 
     `sequence` is the file's sequence number. If the file merges several vendors' files, `numbers`
-    gives, for each code, the sequence number of the file it originally came from.
+    gives, for each code, the sequence number of the file it originally came from. Raises
+    LicenseError for a node-locked or trial code.
     """
     entries = []
     for code in codes:
+        if code.is_local:
+            raise LicenseError(explain_local_code(code))
         entry: dict[str, object] = {"code": code.code}
         if code.distribution is not None:
             entry["distribution"] = format_distribution(code.distribution)
@@ -184,7 +194,11 @@ def _parse_with_line_numbers(
     text: str, keys: Iterable[VendorPublicKey]
 ) -> tuple[LicenseFile, YamlDocument]:
     """Parse a license file, and also return the YAML document, which provides line numbers."""
-    document, value = _load_yaml(text)
+    try:
+        document, value = _load_yaml(text)
+    except LicenseError:
+        _reject_local_license(text)
+        raise
     trusted_keys = tuple(keys)
     try:
         _reject_unknown_keys(value, _FILE_KEYS, "the license file")
@@ -192,6 +206,7 @@ def _parse_with_line_numbers(
         sequence = _validate_sequence_number(value.get("sequence"))
         entries = _validate_license_code_list(value.get("codes"))
     except _FieldError as fault:
+        _reject_local_license(text)
         raise LicenseError(f"line {document.line_number(fault.key)}: {fault}") from None
     codes, faults = [], []
     for index, entry in enumerate(entries):
@@ -206,6 +221,13 @@ def _parse_with_line_numbers(
         read = LicenseFile(pool, sequence, document.text, tuple(codes))
         text = write_license_file(pool, sequence, codes, file_numbers(read))
     return LicenseFile(pool=pool, sequence=sequence, text=text, codes=tuple(codes)), document
+
+
+def _reject_local_license(text: str) -> None:
+    """Raise LicenseError if a text that is not a pool's license file is a local license."""
+    code = next(read_codes_in(text[: 4 * MAX_CODE_CHARS]), None)
+    if code is not None and code.is_local:
+        raise LicenseError(explain_local_code(code)) from None
 
 
 def _format_entry_error(document: YamlDocument, index: int, key: object, detail: str) -> str:
@@ -287,6 +309,8 @@ def _parse_license_code_entry(entry: object, keys: tuple[VendorPublicKey, ...]) 
         code = read_code(text, keys)
     except LicenseError as fault:
         raise _FieldError("code", str(fault)) from None
+    if code.is_local:
+        raise _FieldError("code", explain_local_code(code))
     for key in _CODE_KEYS[1:] if code.price else ():
         if entry.get(key) is not None:
             raise _FieldError(key, explain_seat_setting_on_price(code, f"`{key}`"))

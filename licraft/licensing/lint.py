@@ -15,6 +15,7 @@ from difflib import get_close_matches
 
 from licraft.core.license import OVERDRAFT, REPLACES, LicenseCode
 from licraft.licensing.quoting import shown
+from licraft.offline.machine_id import HOST_NAME
 from licraft.util.value_parsing import parse_duration
 
 SHARE_ATTRIBUTES = ("id", "user", "host", "display", "project", "app")
@@ -34,7 +35,10 @@ class LicenseWarning(UserWarning):
 def lint_license_code(code: LicenseCode, today: date) -> Iterator[str]:
     """Yield a warning for each likely mistake in a license code being signed `today`."""
     if code.expires is not None and code.expires < today:
-        yield f"the code expired on {code.expires}, so no pool will accept it"
+        who = "application" if code.is_local else "pool"
+        yield f"the code expired on {code.expires}, so no {who} will accept it"
+    if code.is_local:
+        yield from _lint_local_code(code)
     for id in code.replaces or ():
         if id == code.id:
             yield f"the code replaces {id}, which is its own id"
@@ -61,6 +65,19 @@ def lint_license_code(code: LicenseCode, today: date) -> Iterator[str]:
             yield f"license servers ignore the option {shown(name)}{hint}"
     if "share_limit" in (options := dict(code.options)) and "share" not in options:
         yield "the option `share_limit` has no effect without `share`"
+
+
+def _lint_local_code(code: LicenseCode) -> Iterator[str]:
+    if code.machine and all(entry[0] == HOST_NAME for entry in code.machine.split("-")[1:-1]):
+        yield (
+            "the machine ID rests on the host name alone: the license works on any machine with "
+            "that name, and stops working if the name changes"
+        )
+    for name in code.program_options:
+        if name in _SERVER_OPTIONS:
+            yield f"the option `{name}` has no effect without a license server"
+    if code.grace_days is not None and code.expires is None:
+        yield "`grace_days` has no effect without `expires`"
 
 
 def check_option_value(name: str, value: str) -> str:
@@ -116,7 +133,7 @@ def lint_pool_license_codes(
                 )
                 effect = (
                     f"its {code.count} seats are added to those of the others"
-                    if code.price is None
+                    if code.price is None and not code.is_uncounted
                     else "the other codes stay valid"
                 )
                 yield (
@@ -124,8 +141,11 @@ def lint_pool_license_codes(
                     f" id{hint}: {effect}"
                 )
             terms = (code.vendor, code.count, code.price, code.version, code.starts, code.expires)
-            twin = alike.setdefault((*terms, code.pool, code.pool_key, code.options), code)
+            binding = (code.pool, code.pool_key, code.named_users)
+            twin = alike.setdefault((*terms, *binding, code.options), code)
             what, count = ("caps", code.price.cap) if code.price else ("seats", code.count)
+            if code.is_uncounted:
+                what, count = "named users", code.named_users
             if count and twin is not code and not {code.code, twin.code} <= known:
                 yield (
                     f"{feature}: the codes {twin.id} and {code.id} differ only in their id, and "

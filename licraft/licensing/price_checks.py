@@ -113,7 +113,7 @@ def _find_competing_prices(codes: PriceCodes, seen: set[str]) -> Iterator[str]:
 
 def check_for_any_pool(check: PriceCheck, codes: Sequence[LicenseCode], today: date) -> list[str]:
     """Run a check without a pool or a vendor key: for each pool that the codes are bound to."""
-    if not any(code.price for code in codes):
+    if not any(code.price or code.named_users for code in codes):
         return []
     license = LicenseFile(None, 1, "", tuple(replace(code, trusted=True) for code in codes))
     bindings = dict.fromkeys((code.pool, code.pool_key) for code in codes)

@@ -68,6 +68,8 @@ def build_price(
 
 def signed_count(code: LicenseCode) -> int | None:
     """Return the `count` that the vendor signed: a code's seats, or a price code's cap."""
+    if code.is_uncounted:
+        return None
     return code.count if code.price is None else code.price.cap
 
 

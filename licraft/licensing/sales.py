@@ -1,8 +1,8 @@
 """A vendor's sales, and the rules that keep a sale from doubling a customer's seats.
 
-Each ID identifies exactly one license code. Repeating an order returns the code that was issued
-before. A code can be replaced, by a renewal or an upgrade, only once. The `sales_register` module
-stores the sales in a file.
+Each ID identifies exactly one license code, except that the features of one trial share an ID.
+Repeating an order returns the code that was issued before. A code can be replaced, by a renewal or
+an upgrade, only once. The `sales_register` module stores the sales in a file.
 """
 
 from __future__ import annotations
@@ -39,6 +39,8 @@ from licraft.licensing.codes import (
     vendor_of,
 )
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
+from licraft.licensing.license_checks import find_mixed_named_users
+from licraft.licensing.license_models import is_same_trial, shown_count
 from licraft.licensing.lint import suggest_spelling
 from licraft.licensing.pasted_text import PREFIX
 from licraft.licensing.pool_history import PoolRequest, validate_history
@@ -82,7 +84,7 @@ class SalesHistory:
     def __init__(self, today: date) -> None:
         self.today = today
         self.unsaved: dict[str, Sale] = {}
-        """The sales that have not been written to the file yet, by code ID."""
+        """The sales that have not been written to the file yet, by `key_of`."""
         self.requests: list[tuple[str, PoolRequest]] = []
         """The license requests that came with orders, each with its customer's name."""
         self._by_id: dict[str, Sale] = {}
@@ -95,7 +97,7 @@ class SalesHistory:
 
         `sold` holds the dates on which the sale may have been made.
         """
-        id = sale.code.id
+        id = self.key_of(sale.code)
         if known := self._by_id.get(id):
             _reject_id_conflict(known, sale)
             return False
@@ -106,6 +108,15 @@ class SalesHistory:
         return True
 
     # -- queries ----------------------------------------------------------------------------
+
+    def key_of(self, code: LicenseCode) -> str:
+        """Return a code's unique name: its ID, or ID/FEATURE for a trial's later features."""
+        first = self._by_id.get(code.id)
+        return f"{code.id}/{code.feature}" if first and is_same_trial(code, first.code) else code.id
+
+    def is_unsaved(self, sale: Sale) -> bool:
+        """Return whether a sale is new, and has not been written to the file yet."""
+        return self.key_of(sale.code) in self.unsaved
 
     def list_sales(self, customer: str | None = None) -> list[Sale]:
         """Return the sales to one customer, or all sales."""
@@ -133,23 +144,28 @@ class SalesHistory:
 
     def find_replacement_sales(self, sale: Sale) -> list[Sale]:
         """Return the renewals and upgrades that replace the license code of `sale`."""
-        return self._successors.get(sale.code.id, [])
+        found = self._successors.get(sale.code.id, [])
+        if sale.code.trial_days:
+            return [each for each in found if each.code.feature == sale.code.feature]
+        return found
 
     def compute_statuses(self) -> dict[str, CodeStatus]:
-        """Return the status of each license code, by code ID.
+        """Return the status of each license code, by `key_of`.
 
         The statuses assume that each customer has installed all codes that were sold to them.
         """
         found: dict[str, CodeStatus] = {}
         for sales in self._by_customer.values():
-            codes = tuple(replace(sale.code, pool=None) for sale in sales)
+            # Without these fields, the rules of a pool apply to every code.
+            codes = tuple(replace(s.code, pool=None, machine=None, trial_days=None) for s in sales)
             statuses = license_code_statuses(LicenseFile(None, 1, "", codes), "", self.today)
-            found |= zip((code.id for code in codes), statuses, strict=True)
+            found |= zip((self.key_of(sale.code) for sale in sales), statuses, strict=True)
         return found
 
     def review_sale(self, sale: Sale, intended: Collection[str] | None = ()) -> Iterator[str]:
         """Yield warnings about a sale that only the customer's other sales reveal."""
         yield from self._review_replacement(sale, intended)
+        yield from self._review_named_users(sale)
         if (price := sale.code.price) is None:
             return
         # The units may have been sold outside the register, so their absence is only a warning.
@@ -163,6 +179,17 @@ class SalesHistory:
         others = [code for code in codes if code.id != sale.code.id]
         known = check_for_any_pool(find_price_warnings, others, self.today)
         found = check_for_any_pool(find_price_warnings, codes, self.today)
+        yield from (line for line in found if line not in known)
+
+    def _review_named_users(self, sale: Sale) -> Iterator[str]:
+        """Yield the reason if a pool would refuse the code of a sale beside the customer's others.
+
+        This is only a warning, because the customer may have several pools.
+        """
+        codes = self._list_codes(sale.customer, {sale.code.feature})
+        others = [code for code in codes if code.id != sale.code.id]
+        known = check_for_any_pool(find_mixed_named_users, others, self.today)
+        found = check_for_any_pool(find_mixed_named_users, codes, self.today)
         yield from (line for line in found if line not in known)
 
     def _list_codes(self, customer: str, features: Collection[str]) -> list[LicenseCode]:
@@ -200,8 +227,8 @@ class SalesHistory:
         if not code.trusted:
             raise LicenseError(f"the code {code.id} is not signed by your key")
         if self.index_sale(sale := Sale(_validate_customer_name(customer), code)):
-            self.unsaved[code.id] = sale
-        return self._by_id[code.id]
+            self.unsaved[self.key_of(code)] = sale
+        return self._by_id[self.key_of(code)]
 
     def sell(self, key: VendorPrivateKey, order: Mapping[str, Any], default_id: str = "") -> Sale:
         """Issue the license code for an order, or return the earlier sale for a repeated order.
@@ -257,6 +284,10 @@ class SalesHistory:
         if price is not None and old.price is None:
             raise LicenseError(f"{id} grants seats, so it has no price to change")
         seats = signed_count(old)
+        if count not in (None, seats) and (old.is_uncounted or old.is_local or old.named_users):
+            raise LicenseError(
+                f"{id} is not a number of floating seats, so it can only be upgraded as a whole"
+            )
         if count is not None and not 1 <= count <= (seats or 0):
             has = f"a cap of {seats}" if old.price else f"{seats} seats"
             raise LicenseError(
@@ -273,7 +304,7 @@ class SalesHistory:
         if count and seats and count < seats:  # Only the first code gets the overdraft.
             orders.append({**kept, "count": seats - count, "options": old.program_options})
         return [
-            self.sell(key, order, self._make_upgrade_id(id, order["version"])) for order in orders
+            self.sell(key, order, self._make_upgrade_id(old, order["version"])) for order in orders
         ]
 
     def reissue(
@@ -303,8 +334,8 @@ class SalesHistory:
             if signer == key.public.fingerprint:
                 found.append(sale)
             elif signer:
-                reissued[sale.code.id] = self._reissue_sale(key, sale, signer, last_day, reissued)
-                found.append(reissued[sale.code.id])
+                found.append(self._reissue_sale(key, sale, signer, last_day, reissued))
+                reissued[self.key_of(sale.code)] = found[-1]
             else:
                 warn(f"{sale.code.id} for {sale.customer} is skipped: the old key did not sign it")
         if current and not found:
@@ -343,9 +374,9 @@ class SalesHistory:
             terms["options"].pop(OVERDRAFT, None)
         older = [each for each in self._find_legacy_peers(sale) if _is_newer_version(sale, each)]
         earlier = _walk_replacement_chain([sale, *older], self._find_replaced_sales)
-        twins = [reissued[each.code.id] for each in earlier if each.code.id in reissued]
+        twins = [twin for each in earlier if (twin := reissued.get(self.key_of(each.code)))]
         id = f"{KEY_ID_SUFFIX.sub('', code.id)}:key-{key.public.fingerprint[:4]}"
-        if len(id) > MAX_ID_CHARS or id in self._by_id:
+        if len(id) > MAX_ID_CHARS or self._is_id_taken(id, code):
             id = self._make_short_id(id)
         try:
             made = self._sign_replacement(key, terms, [sale, *twins, *older], id)
@@ -389,7 +420,7 @@ class SalesHistory:
         if renews in self._by_id or f"{PREFIX}." not in renews:
             return self.get_sale(renews)
         code = read_code_to_renew(renews, key)
-        known = self._by_id.get(code.id)
+        known = self._by_id.get(self.key_of(code))
         return self.record_external_code(
             known.customer if known else _resolve_customer(code, customer, []), code
         )
@@ -421,6 +452,10 @@ class SalesHistory:
         """Return whether the code of an `old` sale is still unexpired when `code` applies."""
         return _expiry_date(old) >= max(self.today, code.starts or self.today)
 
+    def _is_id_taken(self, id: str, code: LicenseCode) -> bool:
+        """Return whether another sale prevents a replacement of `code` from having this ID."""
+        return self.key_of(replace(code, id=id)) in self._by_id
+
     def _make_short_id(self, id: str) -> str:
         """Return a short, unused license code ID to stand in for `id`."""
         while True:
@@ -440,12 +475,14 @@ class SalesHistory:
                 _make_customer_lookup_key(other.customer)
                 != _make_customer_lookup_key(sale.customer)
                 or code.count != sale.code.count
+                or code.machine != sale.code.machine
             ):
                 return False
             if bool(old) != bool(ids) or any(each.code.id not in ids for each in old):
                 return False
             # A duration such as `30d` is relative to the date of the original order.
-            days = {self.today, *(day for day in self._sale_dates[code.id] if day <= self.today)}
+            sold = self._sale_dates[self.key_of(code)]
+            days = {self.today, *(day for day in sold if day <= self.today)}
             again = [
                 _sign_and_parse_license_code(key, {**terms, "id": code.id, REPLACES: ids}, day)
                 for day in days
@@ -454,16 +491,14 @@ class SalesHistory:
                 code
             ) in map(_extract_comparable_terms, again)
 
-        if known := self._by_id.get(sale.code.id):
+        if known := self._by_id.get(self.key_of(sale.code)):
             if is_same_order(known):
                 return known
             _reject_id_conflict(known, sale)
         if "id" in terms:
             return None
         if old:
-            earlier = (
-                s for s in self.find_replacement_sales(old[0]) if s.code.id not in self.unsaved
-            )
+            earlier = (s for s in self.find_replacement_sales(old[0]) if not self.is_unsaved(s))
             return next(filter(is_same_order, earlier), None)
         if twin := next(
             filter(
@@ -484,18 +519,24 @@ class SalesHistory:
         replacements that are issued together and split the old code's seats between them.
         """
         others = self.find_replacement_sales(old)
-        together = all(sale.code.id in self.unsaved for sale in others)
+        together = all(map(self.is_unsaved, others))
         had, *parts = (
             each.count if old.code.price is None else signed_count(each) or math.inf
             for each in (old.code, code, *(sale.code for sale in others))
         )
-        if others and not (together and sum(parts) <= had):
+        users = sum(each.named_users or math.inf for each in (code, *(s.code for s in others)))
+        fits = sum(parts) <= had and users <= (old.code.named_users or math.inf)
+        if old.code.is_uncounted and old.code.named_users:
+            fits = users <= old.code.named_users
+        if others and not (together and fits and not old.code.is_local):
             line = _walk_replacement_chain(others, self.find_replacement_sales)
             ids = [
                 sale.code.id
                 for sale in [s for s in line if not self.find_replacement_sales(s)] or line
             ]
-            effect = "be valid beside the first" if code.price else "add to its seats"
+            effect = (
+                "be valid beside the first" if code.price or code.is_local else "add to its seats"
+            )
             raise LicenseError(
                 f"{old.code.id} has already been replaced, and a second replacement would "
                 f"{effect}: specify {' or '.join(ids[:5])} instead"
@@ -519,7 +560,8 @@ class SalesHistory:
             raise_if_faults(line for line in found if line not in known)
 
     def _find_replaced_sales(self, sale: Sale) -> list[Sale]:
-        return [self._by_id[id] for id in sale.code.replaces or () if id in self._by_id]
+        keys = (self.key_of(replace(sale.code, id=id)) for id in sale.code.replaces or ())
+        return [self._by_id[key] for key in keys if key in self._by_id]
 
     def _find_upgrade_start_date(self, code: LicenseCode) -> date | None:
         """Return the start date for a license code that upgrades `code` to a newer version.
@@ -528,21 +570,21 @@ class SalesHistory:
         series of renewals with no gaps and the same seats or price. The upgrade then starts on the
         same date as the first code in that series.
         """
-        for before in self._find_replaced_sales(self._by_id[code.id]):
+        for before in self._find_replaced_sales(self._by_id[self.key_of(code)]):
             follows = code.starts is not None and code.starts == renewal_start_date(before.code)
-            if follows and (code.count, code.price) == (before.code.count, before.code.price):
+            if follows and _extent(code) == _extent(before.code):
                 return self._find_upgrade_start_date(before.code)
         return code.starts
 
-    def _make_upgrade_id(self, old: str, version: str) -> str:
+    def _make_upgrade_id(self, old: LicenseCode, version: str) -> str:
         """Return an unused license code ID for an upgrade, such as `order-9:v2028`.
 
         Returns "" if the ID would be too long.
         """
         name = re.sub("[^A-Za-z0-9.]+", "-", version).removeprefix("v")
-        id = first = f"{_UPGRADE_ID_SUFFIX.sub('', RENEWAL_ID_SUFFIX.sub('', old))}:v{name}"
+        id = first = f"{_UPGRADE_ID_SUFFIX.sub('', RENEWAL_ID_SUFFIX.sub('', old.id))}:v{name}"
         number = 1
-        while id in self._by_id:
+        while self._is_id_taken(id, old):
             number += 1
             id = f"{first}:{number}"
         return id if len(id) <= MAX_ID_CHARS else ""
@@ -579,6 +621,11 @@ def _extract_comparable_terms(code: LicenseCode) -> LicenseCode:
     The text cannot be compared, because other signers may encode the same fields differently.
     """
     return replace(code, code="", distribution=None, threshold=None)
+
+
+def _extent(code: LicenseCode) -> tuple[object, ...]:
+    """Return the terms that say how much a license code grants."""
+    return code.count, code.price, code.named_users, code.machine, code.trial_days
 
 
 def _is_newer_version(sale: Sale, other: Sale) -> bool:
@@ -625,7 +672,9 @@ def _resolve_customer(code: LicenseCode, given: str | None, old: Iterable[Sale])
             fault = f"is for {sale.code.feature}, not for {code.feature}"
         elif _make_customer_lookup_key(sale.customer) != _make_customer_lookup_key(customer):
             fault = f"was sold to {sale.customer}, not to {customer}"
-        elif sale.code.pool_key and not code.pool_key and not given:
+        elif sale.code.is_local != code.is_local and not given:
+            fault = "keeps working beside a code of this kind: name the customer to confirm it"
+        elif sale.code.pool_key and not (code.pool_key or given):
             fault = (
                 "is bound to a pool, and the new code would be valid in every pool: pass "
                 "--pool-key, or name the customer to confirm it"
@@ -647,6 +696,9 @@ def _reject_id_conflict(known: Sale, sale: Sale) -> None:
     ours, theirs = _extract_comparable_terms(known.code), _extract_comparable_terms(sale.code)
     pairs = {f.name: (getattr(ours, f.name), getattr(theirs, f.name)) for f in fields(ours)}
     pairs["price"] = format_price(ours) or None, format_price(theirs) or None
+    del pairs["is_uncounted"]
+    if ours.is_uncounted or theirs.is_uncounted:
+        pairs["count"] = shown_count(ours), shown_count(theirs)
     differing = [
         "other options, or replaces other codes"
         if name == "options"

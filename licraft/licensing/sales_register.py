@@ -24,6 +24,7 @@ from licraft.core.license import REPLACES, LicenseCode
 from licraft.errors import LicenseError
 from licraft.licensing.codes import format_limits, read_code
 from licraft.licensing.keys import VendorPrivateKey, VendorPublicKey
+from licraft.licensing.license_models import format_model, shown_count
 from licraft.licensing.lint import LicenseWarning, lint_license_code
 from licraft.licensing.pasted_text import PREFIX
 from licraft.licensing.pool_history import record_requests
@@ -74,6 +75,14 @@ class Register:
         `terms` override the terms inherited from that code.
         """
         order = {**terms, "renews": old, "expires": expires}
+        return self._record_new_sales(lambda sales: [sales.sell(key, order)], order)[0]
+
+    def move(self, key: VendorPrivateKey, old: str, machine: str) -> Sale:
+        """Replace the node-locked code whose ID is `old` with one for another machine.
+
+        The old code cannot be revoked, and keeps working until it expires.
+        """
+        order = {"renews": old, "machine": machine}
         return self._record_new_sales(lambda sales: [sales.sell(key, order)], order)[0]
 
     def upgrade(
@@ -193,11 +202,12 @@ def _sale_to_row(sale: Sale, today: date) -> dict[str, object]:
     code = sale.code
     same = ("id", "feature", "version", "starts", "expires", "pool", "pool_key", "code")
     options = [f"{name}={value}" for name, value in code.options if name != REPLACES]
-    # Prices and limits get no column of their own, so that existing registers show them too.
-    options += [f"({terms})" for terms in (format_price(code), format_limits(code)) if terms]
+    # These get no column of their own, so that existing registers show them too.
+    others = (format_model(code), format_price(code), format_limits(code))
+    options += [f"({terms})" for terms in others if terms]
     return {
         **{name: getattr(code, name) for name in same},
-        **{"customer": sale.customer, "seats": code.count or None, "sold": today},
+        **{"customer": sale.customer, "seats": shown_count(code), "sold": today},
         **{"replaces": " ".join(code.replaces or ()), "options": " ".join(options)},
     }
 
@@ -238,11 +248,9 @@ def _parse_register(
 def _find_edited_cells(row: Mapping[str, str], code: LicenseCode) -> Iterator[str]:
     """Yield a warning for each edited cell that no longer matches its row's license code."""
     seats, days = row.get("seats", ""), parse_possible_dates(row.get("expires", ""))
-    if seats.isdecimal() and seats.lstrip("0") != str(code.count or ""):
-        yield (
-            f"`seats` is {shown(seats)}, but the code has {code.count}, and the code takes "
-            "precedence"
-        )
+    if seats.isdecimal() and seats.lstrip("0") != str(shown_count(code) or ""):
+        has = "is uncounted" if code.is_uncounted else f"has {code.count}"
+        yield f"`seats` is {shown(seats)}, but the code {has}, and the code takes precedence"
     # Some spreadsheets write years with two digits.
     if days and f"{code.expires}"[2:] not in (f"{day}"[2:] for day in days):
         end = f"expires on {code.expires}" if code.expires else "never expires"

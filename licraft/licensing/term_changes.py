@@ -13,6 +13,7 @@ from datetime import date
 from licraft.core.license import LicenseCode
 from licraft.core.prices import Price
 from licraft.core.product_version import version_coverage_sort_key
+from licraft.licensing.license_models import shown_count
 from licraft.licensing.prices import format_price, is_ever_cheaper, levels_more
 from licraft.schema.license_proofs import DEFAULT_GRACE_DAYS
 from licraft.util.value_parsing import format_duration, parse_duration
@@ -35,7 +36,11 @@ def _compare_codes(
     new: LicenseCode, old: Sequence[LicenseCode], today: date
 ) -> Iterator[tuple[str, str]]:
     if new.count > (seats := sum(code.count for code in old)):
-        yield "count", f"seats {seats} -> {new.count}"
+        term = "uncounted" if new.is_uncounted else "count"
+        yield term, f"seats {seats} -> {shown_count(new)}"
+    users = sum(code.named_users for code in old)
+    if all(code.named_users for code in old) and (new.named_users or math.inf) > users:
+        yield "named_users", f"named users {users} -> {new.named_users or 'anyone'}"
     if new.overdraft > (seats := sum(code.overdraft for code in old)):
         yield "options", f"overdraft {seats} -> {new.overdraft}"
     if new.price:
@@ -50,6 +55,7 @@ def _compare_codes(
             yield "version", f"version {code.version} -> {new.version or 'every version'}"
         yield from _compare_pools(new, code)
         yield from _compare_limits(new, code)
+        yield from _compare_models(new, code)
         yield from (("options", change) for change in _compare_options(new, code))
 
 
@@ -61,7 +67,7 @@ def _compare_prices(
         yield "count", f"cap {sum(caps)} -> {price.cap or 'none'}"
     for code in old:
         if (before := code.price) is None:
-            yield "price", f"seats {code.count} -> {format_price(new)}"
+            yield "price", f"seats {shown_count(code)} -> {format_price(new)}"
             continue
         if price.paid_with != before.paid_with:
             yield "paid_with", f"paid with {before.paid_with} -> {price.paid_with}"
@@ -92,6 +98,22 @@ def _compare_limits(new: LicenseCode, old: LicenseCode) -> Iterator[tuple[str, s
     )
     if after > before:
         yield "grace_days", f"grace_days {before} -> {after}"
+
+
+def _compare_models(new: LicenseCode, old: LicenseCode) -> Iterator[tuple[str, str]]:
+    if old.machine not in (None, new.machine):
+        other = new.machine or ("any machine" if new.is_local else "a pool")
+        yield "machine", f"machine {old.machine} -> {other} (the old code keeps working)"
+    if new.is_local and not old.is_local:
+        yield "machine", "a pool -> no server (the pool keeps the old code's seats)"
+    if old.trial_days and (new.trial_days or math.inf) > old.trial_days:
+        days = f"{new.trial_days}d" if new.trial_days else "no trial"
+        yield "trial_days", f"trial {old.trial_days}d -> {days}"
+    if old.trial_days and new.trial_days:
+        yield "id", "a new ID starts the trial again on every machine"
+    if old.named_users and new.named_users and new.reassign_s < old.reassign_s:
+        before, after = (format_duration(code.reassign_s) for code in (old, new))
+        yield "reassign_after", f"reassign_after {before} -> {after}"
 
 
 def _compare_options(new: LicenseCode, old: LicenseCode) -> Iterator[str]:

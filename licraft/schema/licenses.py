@@ -53,6 +53,10 @@ class CodeView(Struct):
     level: list[str] | UnsetType = UNSET
     add_up: bool | UnsetType = UNSET
     order: int | UnsetType = UNSET
+    # Only the codes of these license models have these fields. If uncounted, `count` is 0.
+    uncounted: bool | UnsetType = UNSET
+    named_users: int | UnsetType = UNSET
+    reassign_after: int | UnsetType = UNSET
 
 
 class ConflictView(Struct):

@@ -33,7 +33,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "alerts": ("schema", "util"),
     "config": _BASE,
     "provisioning": (*_BASE, "config", "system.certificate_names"),
-    "licensing": (*_BASE, "core", "schema"),
+    "licensing": (*_BASE, "core", "offline.machine_id", "schema"),
     "policies": (*_BASE, "core.license_terms", "core.prices", "schema"),
     "offline": (*_BASE, "schema"),
     "reports": ("schema", "util"),

@@ -35,6 +35,7 @@ from licraft.licensing.license_file import (
     parse_license_file,
     read_license_file,
 )
+from licraft.licensing.license_models import explain_local_code
 from licraft.licensing.pasted_text import PREFIX, split_codes
 from licraft.replication.engine import MAX_COMMAND_BYTES
 from licraft.schema.licenses import LicensePreview
@@ -48,7 +49,7 @@ from licraft.server.license.merge import (
     append_license_code,
     compare_with_installed,
     merge_file,
-    reject_price_faults,
+    reject_license_faults,
     reject_unsupported_codes,
     stale_sequence_error,
 )
@@ -223,7 +224,7 @@ class LicenseManager:
         if new.sequence <= installed.sequence and not new.says_the_same(installed):
             raise _stale_file_error(new, installed.sequence)
         reject_unsupported_codes(new, state)
-        await asyncio.to_thread(reject_price_faults, new, state)
+        await asyncio.to_thread(reject_license_faults, new, state)
         return await asyncio.to_thread(
             preview_license_change, state, new, seats_in_use(state), what
         )
@@ -266,7 +267,7 @@ class LicenseManager:
                 if file is installed:
                     return installed.sequence
                 reject_unsupported_codes(file, self.state)
-                await asyncio.to_thread(reject_price_faults, file, self.state)
+                await asyncio.to_thread(reject_license_faults, file, self.state)
                 short = await asyncio.to_thread(pack_license, file)
                 outcome = await self._commit_install(InstallLicense(short, installed.sequence))
                 if outcome.effect is not CommandEffect.NONE:
@@ -280,6 +281,8 @@ class LicenseManager:
         """Parse a license code. Raise `LicenseError` if it can never grant a seat in this pool."""
         state = self.state
         code = read_code(text, self._keys)
+        if code.is_local:
+            raise LicenseError(explain_local_code(code))
         what = f"the code for {describe_code(code)}, id {code.id},"
         match code.status(state.pool, state.pool_day, state.pool_key):
             case CodeStatus.BAD_SIGNATURE:

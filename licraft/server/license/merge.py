@@ -18,12 +18,13 @@ from licraft.core.state import PoolState
 from licraft.errors import LicenseError
 from licraft.licensing.codes import LIMITS_SINCE, find_newer_fields, vendor_of
 from licraft.licensing.keys import VendorPublicKey
+from licraft.licensing.license_checks import find_license_faults
 from licraft.licensing.license_file import file_numbers, parse_license_file, write_license_file
-from licraft.licensing.price_checks import find_price_faults, raise_if_faults
+from licraft.licensing.price_checks import raise_if_faults
 
 
 class UpgradeNeededError(LicenseError):
-    """A license code has limits or a price that some servers of the pool could not enforce."""
+    """A license code has terms that some servers of the pool could not enforce."""
 
 
 class FileComparison(IntEnum):
@@ -126,18 +127,20 @@ def reject_unsupported_codes(file: LicenseFile, state: PoolState) -> None:
                 if code.price is None
                 else f"is a price code ({code.feature} is paid with {code.price.paid_with})"
             )
+            if code.named_users or code.is_uncounted:
+                what = f"is {'a named-user' if code.named_users else 'an uncounted'} license"
             raise UpgradeNeededError(
                 f"the code {code.id} {what} that older releases of licraft cannot enforce: first "
                 f"upgrade and start {', '.join(older) or 'all servers'}"
             )
 
 
-def reject_price_faults(file: LicenseFile, state: PoolState) -> None:
-    """Raise `LicenseError` if `file` has a price that cannot work in this pool.
+def reject_license_faults(file: LicenseFile, state: PoolState) -> None:
+    """Raise `LicenseError` if the codes in `file` cannot work together in this pool.
 
     `file` is the pool's merged file, because one vendor may set a price in another's units.
     """
-    raise_if_faults(find_price_faults(file, state.pool, state.pool_day, state.pool_key))
+    raise_if_faults(find_license_faults(file, state.pool, state.pool_day, state.pool_key))
 
 
 def stale_sequence_error(sequence: int, installed: int, whose: str = "") -> LicenseError:
