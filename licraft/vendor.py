@@ -22,6 +22,12 @@ A price code sells a product for seats of another feature, its units:
 >>> read_code(flow, [key.public]).price.units_for(3)
 8
 
+Other license models need no `count`. An application reads a trial or node-locked code itself:
+
+>>> trial = make_code(key, feature="cad", trial_days=14)
+>>> read_code(trial, [key.public]).is_local
+True
+
 A license code is one line of text that can be sent by email. A license file contains several codes
 and a sequence number, which must increase with each new file for a pool:
 

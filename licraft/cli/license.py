@@ -313,7 +313,7 @@ def add_code(
 
 
 def _print_codes(codes: Sequence[CodeView]) -> None:
-    """Print a table of license codes, with columns for limits, prices and models if there are any."""
+    """Print a table of license codes, with columns for any limits, prices and models."""
     columns = dict(_COLUMNS)
     if any(code.max_ttl or code.no_write_off or code.grace_days is not None for code in codes):
         from licraft.licensing.codes import format_limits

@@ -174,6 +174,12 @@ def file_numbers(file: LicenseFile) -> list[int]:
     return numbers if len(numbers) == len(file.codes) else [file.sequence] * len(file.codes)
 
 
+def explain_local_license(text: str) -> str:
+    """Explain why a pool cannot use a text that begins with local codes, or else return ""."""
+    codes = read_codes_in(text[: 4 * MAX_CODE_CHARS])
+    return next((explain_local_code(code) for code in codes if code.is_local), "")
+
+
 def explain_seat_setting_on_price(code: LicenseCode, setting: str) -> str:
     """Explain why a price code cannot have a distribution or a borrowing threshold."""
     return (
@@ -197,7 +203,8 @@ def _parse_with_line_numbers(
     try:
         document, value = _load_yaml(text)
     except LicenseError:
-        _reject_local_license(text)
+        if reason := explain_local_license(text):
+            raise LicenseError(reason) from None
         raise
     trusted_keys = tuple(keys)
     try:
@@ -206,8 +213,8 @@ def _parse_with_line_numbers(
         sequence = _validate_sequence_number(value.get("sequence"))
         entries = _validate_license_code_list(value.get("codes"))
     except _FieldError as fault:
-        _reject_local_license(text)
-        raise LicenseError(f"line {document.line_number(fault.key)}: {fault}") from None
+        reason = f"line {document.line_number(fault.key)}: {fault}"
+        raise LicenseError(explain_local_license(text) or reason) from None
     codes, faults = [], []
     for index, entry in enumerate(entries):
         try:
@@ -221,13 +228,6 @@ def _parse_with_line_numbers(
         read = LicenseFile(pool, sequence, document.text, tuple(codes))
         text = write_license_file(pool, sequence, codes, file_numbers(read))
     return LicenseFile(pool=pool, sequence=sequence, text=text, codes=tuple(codes)), document
-
-
-def _reject_local_license(text: str) -> None:
-    """Raise LicenseError if a text that is not a pool's license file is a local license."""
-    code = next(read_codes_in(text[: 4 * MAX_CODE_CHARS]), None)
-    if code is not None and code.is_local:
-        raise LicenseError(explain_local_code(code)) from None
 
 
 def _format_entry_error(document: YamlDocument, index: int, key: object, detail: str) -> str:

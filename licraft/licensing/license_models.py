@@ -148,6 +148,5 @@ def explain_local_code(code: LicenseCode) -> str:
     return (
         f"the code {code.id} is a {'trial' if code.trial_days else 'node-locked'} license for "
         f"{code.feature}, which a pool cannot use: the application reads it itself. Save it in a "
-        "file on the application's machine, and set LICRAFT_LICENSE to that file for the "
-        "application only, not for a license server"
+        "file on the application's machine, and set LICRAFT_LICENSE to that file's path"
     )

@@ -284,7 +284,7 @@ class SalesHistory:
         if price is not None and old.price is None:
             raise LicenseError(f"{id} grants seats, so it has no price to change")
         seats = signed_count(old)
-        if count not in (None, seats) and (old.is_uncounted or old.is_local or old.named_users):
+        if count not in (None, seats) and not _is_divisible(old):
             raise LicenseError(
                 f"{id} is not a number of floating seats, so it can only be upgraded as a whole"
             )
@@ -476,6 +476,7 @@ class SalesHistory:
                 != _make_customer_lookup_key(sale.customer)
                 or code.count != sale.code.count
                 or code.machine != sale.code.machine
+                or code.feature != sale.code.feature
             ):
                 return False
             if bool(old) != bool(ids) or any(each.code.id not in ids for each in old):
@@ -524,11 +525,7 @@ class SalesHistory:
             each.count if old.code.price is None else signed_count(each) or math.inf
             for each in (old.code, code, *(sale.code for sale in others))
         )
-        users = sum(each.named_users or math.inf for each in (code, *(s.code for s in others)))
-        fits = sum(parts) <= had and users <= (old.code.named_users or math.inf)
-        if old.code.is_uncounted and old.code.named_users:
-            fits = users <= old.code.named_users
-        if others and not (together and fits and not old.code.is_local):
+        if others and not (together and sum(parts) <= had and _is_divisible(old.code)):
             line = _walk_replacement_chain(others, self.find_replacement_sales)
             ids = [
                 sale.code.id
@@ -623,6 +620,11 @@ def _extract_comparable_terms(code: LicenseCode) -> LicenseCode:
     return replace(code, code="", distribution=None, threshold=None)
 
 
+def _is_divisible(code: LicenseCode) -> bool:
+    """Return whether two replacements can split what a license code grants between them."""
+    return not (code.is_uncounted or code.is_local or code.named_users)
+
+
 def _extent(code: LicenseCode) -> tuple[object, ...]:
     """Return the terms that say how much a license code grants."""
     return code.count, code.price, code.named_users, code.machine, code.trial_days
@@ -674,7 +676,7 @@ def _resolve_customer(code: LicenseCode, given: str | None, old: Iterable[Sale])
             fault = f"was sold to {sale.customer}, not to {customer}"
         elif sale.code.is_local != code.is_local and not given:
             fault = "keeps working beside a code of this kind: name the customer to confirm it"
-        elif sale.code.pool_key and not (code.pool_key or given):
+        elif sale.code.pool_key and not code.pool_key and not given:
             fault = (
                 "is bound to a pool, and the new code would be valid in every pool: pass "
                 "--pool-key, or name the customer to confirm it"

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping
+from dataclasses import replace
 from datetime import date, timedelta
 from itertools import islice, pairwise
 from typing import NamedTuple
 
-from licraft.core.license import CodeStatus, LicenseFile, license_code_statuses
+from licraft.core.license import UNCOUNTED_SEATS, CodeStatus, LicenseFile, license_code_statuses
 from licraft.core.license_expiry import SeatSchedule, licensed_seat_schedules, seats_on_date
 from licraft.core.pool_held_seats import count_idle_held_seats
 from licraft.core.price_schedules import (
@@ -59,13 +60,14 @@ def preview_license_change(
     old_prices, prices = (price_schedules(file, pool, today, key) for file in (state.license, new))
     less, later = [], []
     for feature in sorted(before.keys() | after.keys()):
-        old, its = (each.get(feature, ((today, 0),)) for each in (before, after))
+        old, its = (_cap_schedule(each.get(feature, ((today, 0),))) for each in (before, after))
         if _reduces_seats(old, its):
             line = _describe_reduction(feature, old, its, used.get(feature, 0), what)
             paid = format_prices(prices_on_date(prices.get(feature, ()), today))
             less.append(f"{line}; it can be paid for instead: {paid}" if paid else line)
         elif old != its and any(0 < then < now for (_, now), (_, then) in pairwise(its)):
             later.append(f"{feature}: {_format_seat_schedule(its)}")
+    less += _describe_fewer_named_users(state, new, what)
     less += _describe_worse_prices(old_prices, prices, what)
     lines = less + later
     more = len(lines) - _MAX_LISTED
@@ -99,6 +101,38 @@ def _licensed_today(
     own = {feature: seats_on_date(plan, today) for feature, plan in seats.items()}
     valid = {product: prices_on_date(plan, today) for product, plan in prices.items()}
     return _Licensed(add_product_seats(own, valid), group_products(valid))
+
+
+def _cap_schedule(plan: SeatSchedule) -> SeatSchedule:
+    """Return a schedule in which more codes add nothing to an uncounted one."""
+    steps = [(day, min(seats, UNCOUNTED_SEATS)) for day, seats in plan]
+    return (steps[0], *(step for before, step in pairwise(steps) if step[1] != before[1]))
+
+
+def _describe_fewer_named_users(state: PoolState, new: LicenseFile, what: str) -> Iterator[str]:
+    """Yield a line for each feature that fewer people could use on some day."""
+    named = {code.feature for code in new.codes if code.named_users}
+
+    def schedule_users(file: LicenseFile) -> dict[str, SeatSchedule]:
+        codes = tuple(
+            replace(code, count=code.named_users or UNCOUNTED_SEATS)
+            for code in file.codes
+            if code.feature in named
+        )
+        part = replace(file, codes=codes)
+        return licensed_seat_schedules(part, state.pool, state.pool_day, state.pool_key)
+
+    before, after = schedule_users(state.license), schedule_users(new)
+    for feature, old in sorted(before.items()):
+        for day in sorted({day for day, _ in (*old, *after[feature])}):
+            had, has = seats_on_date(old, day), seats_on_date(after[feature], day)
+            if 0 < has < min(had, UNCOUNTED_SEATS):
+                since = f" from {day} on" if day > state.pool_day else ""
+                yield (
+                    f"{feature}: {has} named user{'s' * (has != 1)}{since} with this {what}, "
+                    f"instead of {'any number of users' if had >= UNCOUNTED_SEATS else had}"
+                )
+                break
 
 
 def _describe_worse_prices(
@@ -153,7 +187,7 @@ def _describe_differing_options(state: PoolState, new: LicenseFile) -> Iterator[
     once = "" if state.version >= LIMITS_SINCE else " once all servers are upgraded"
     for feature, seats in _count_seats_by_options(state, new).items():
         if len(seats) > 1 and seats != before.get(feature):
-            parts = [f"{count} with {one_line(options)}" for options, count in seats.items()]
+            parts = [f"{_format_count(n)} with {one_line(options)}" for options, n in seats.items()]
             if len(parts) > _MAX_OPTION_SETS:
                 parts[_MAX_OPTION_SETS:] = ["and so on"]
             yield (
@@ -208,8 +242,12 @@ def _describe_reduction(
             f"{_format_seat_schedule(old)}"
         )
     kept = f"; {used} stay in use until they are checked in" if used > has else ""
-    now = f"{had} seat{'' if had == 1 else 's'} now"
+    now = f"{_format_count(had)} seat{'' if had == 1 else 's'} now"
     return f"{feature}: {now}, {_format_seat_schedule(new, f' with this {what}')}{kept}"
+
+
+def _format_count(seats: int) -> str:
+    return "uncounted" if seats >= UNCOUNTED_SEATS else str(seats or "none")
 
 
 def _format_seat_schedule(plan: SeatSchedule, note: str = "") -> str:
@@ -217,7 +255,7 @@ def _format_seat_schedule(plan: SeatSchedule, note: str = "") -> str:
 
     `note` is inserted after the first number.
     """
-    numbers = [str(seats) if seats else "none" for _, seats in plan]
+    numbers = [_format_count(seats) for _, seats in plan]
     if not note and plan[0][1]:
         numbers[0] += " seat" if plan[0][1] == 1 else " seats"
     numbers[0] += note
