@@ -22,7 +22,7 @@ from licraft.schema.checkout_dry_run import Check
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView, ClientInfo
 from licraft.schema.events import LINGERING, EventKind, EventList, PoolEvent
 from licraft.schema.pool import PoolView
-from licraft.schema.problems import Problem
+from licraft.schema.problems import SEATS_MOVING, Problem
 from licraft.schema.queue import QueuedView, QueueList
 from licraft.server.admin.event_subscriptions import EventRedactor, SubscriberCategory
 from licraft.server.admin.pool_queue import DEFAULT_LIMIT
@@ -208,7 +208,9 @@ def _anonymize_dry_run(check: Check) -> Check:
         check = msgspec.structs.replace(check, alternatives=quotes)
     if check.granted or check.reason in (DenialCode.NOT_LICENSED, DenialCode.UNKNOWN_FEATURE):
         return msgspec.structs.replace(check, holders=[], say="")
-    if check.reason == DenialCode.NO_SEATS:
+    if check.cause == SEATS_MOVING:
+        summary = "its seats are moving between servers"
+    elif check.reason == DenialCode.NO_SEATS:
         summary = f"too few are free, {check.in_use} of {check.in_service} in use"
     else:
         summary = "a rule of the pool refuses it"

@@ -290,10 +290,11 @@ class _FeatureMetrics:
             labels=["feature", "source"],
         )
         grants, counts = self._server.grants, self._server.activity.denials.counts
-        now = self._server.clock.now()
+        now, table = self._server.clock.now(), self._server.state.table.features
         for name in features:
             in_use.add_metric([name], grants.ledger.in_use.get(name, 0))
-            allocated.add_metric([name], grants.allocation(name))
+            if name not in table or not table[name].has_unlimited_seats:
+                allocated.add_metric([name], grants.allocation(name))
             queue = grants.queues.get(name)
             requests = visible_waiters(queue)
             waiting.add_metric([name], len(requests))
@@ -331,6 +332,7 @@ class _FeatureMetrics:
         overdrawn = _feature_gauge(
             "licraft_pool_seats_overdrawn", "Overdraft seats in use, beyond the licensed seats"
         )
+        uncounted = _feature_gauge("licraft_pool_uncounted", "1 if the license sets no limit")
         pool_held, state = self._server.admin.pool_held, self._server.state
         expiries = self._server.license_manager.expiry
         for name in features:
@@ -346,14 +348,19 @@ class _FeatureMetrics:
                 [name], sum(pool_held.idle_reserved_seats(seats, at_servers).values())
             )
             overdrawn.add_metric([name], seats.overdraft_in_use(at_servers))
-            licensed.add_metric([name], seats.entitled)
-            in_service.add_metric([name], seats.deployed)
-            unallocated.add_metric([name], seats.free)
+            if seats.is_unlimited:
+                uncounted.add_metric([name], 1)
+            else:
+                licensed.add_metric([name], seats.entitled)
+                in_service.add_metric([name], seats.shown_in_service)
+                unallocated.add_metric([name], seats.free)
             soon = expiries.upcoming_expiry(name)
             if last_day := soon.day if soon else expiries.last_licensed_day(seats):
                 expiry.add_metric([name], _end_of_day_s(last_day))
         yield from (in_use, offline, booked, reserved, overdrawn)
         yield from (licensed, in_service, unallocated, expiry)
+        if uncounted.samples:
+            yield uncounted
 
 
 def _feature_gauge(name: str, help: str) -> GaugeMetricFamily:

@@ -480,7 +480,8 @@ def _run_simulation(
     urls = [member.settings.own_server_entry.api for member in members]
     with Client(urls, read_timeout_s=_LEADER_POLL_S, proxy="") as client:
         # Query the pool: one that was restarted from --dir keeps its earlier license.
-        in_service = {view.feature: view.deployed for view in client.features() if view.deployed}
+        counted = [view for view in client.features() if not view.uncounted]
+        in_service = {view.feature: view.deployed for view in counted if view.deployed}
         example = next(iter(licensed or SAMPLE_SEATS))
         seats = dict(sorted(in_service.items(), key=lambda item: item[0] != example))
         users, oversubscribed = create_simulated_users(seats), choose_oversubscribed_feature(seats)

@@ -15,8 +15,10 @@ from licraft.cli.common.output import (
     print_message,
     print_table,
     sanitize_for_terminal,
+    select_columns,
 )
 from licraft.cli.common.pool_summary import (
+    NO_LIMIT,
     count_reserved_seats,
     count_used_seats,
     count_waiting_requests,
@@ -30,9 +32,9 @@ FEATURE_COLUMNS: Columns[FeatureView] = {
     "VERSION": lambda seats: _format_versions(seats) or seats.version,
     "IN USE": count_used_seats,
     "KEPT": count_reserved_seats,
-    "IN SERVICE": lambda seats: seats.deployed,
-    "LICENSED": lambda seats: seats.entitled,
-    "FREE POOL": lambda seats: seats.free,
+    "IN SERVICE": lambda seats: NO_LIMIT if seats.uncounted else seats.deployed,
+    "LICENSED": lambda seats: "uncounted" if seats.uncounted else seats.entitled,
+    "FREE POOL": lambda seats: None if seats.uncounted else seats.free,
     "WAITING": count_waiting_requests,
     "DENIED": lambda seats: seats.denied,
     "EXPIRES": lambda seats: seats.expires,
@@ -152,7 +154,9 @@ def _format_versions(seats: FeatureView) -> str:
 
     Return "" if the feature is licensed for fewer than two versions.
     """
-    return ", ".join(f"{v.version or 'any'}: {v.seats}" for v in seats.versions)
+    return ", ".join(
+        f"{v.version or 'any'}: {'uncounted' if v.uncounted else v.seats}" for v in seats.versions
+    )
 
 
 def print_features(
@@ -194,19 +198,28 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
         "booked": seats.booked,
         "offline": seats.offline,
         "leveled": seats.leveled or 0,
-        "retired": seats.retired,
+        "retired": 0 if seats.uncounted else seats.retired,
     }
     others = "".join(f", {count} {name}" for name, count in numbers.items() if count)
+    total = (
+        f"uncounted (no limit){others}"
+        if seats.uncounted
+        else f"{seats.deployed} in service, {seats.entitled} licensed{others}; {seats.free} in the "
+        "free pool"
+    )
     facts = {
         "feature": seats.feature,
         "version": _format_versions(seats) or seats.version or "any",
         "license": f"{seats.status}{f', starts {seats.starts}' if seats.starts else ''},"
         f" {f'expires {seats.expires}' if seats.expires else 'never expires'}",
-        "seats": f"{count_used_seats(seats)} in use, {seats.deployed} in service, {seats.entitled} "
-        f"licensed{others}; {seats.free} in the free pool",
-        "free": ", ".join(f"{v.free} for {v.version or 'any'}" for v in seats.versions),
+        "seats": f"{count_used_seats(seats)} in use, {total}",
+        "free": ", ".join(
+            f"{NO_LIMIT if v.uncounted else v.free} for {v.version or 'any'}"
+            for v in seats.versions
+        ),
         "options": "; ".join(
-            f"{' '.join(each.options) or 'none'}: {each.in_use} of {each.seats} in use"
+            f"{' '.join(each.options) or 'none'}: {each.in_use} "
+            f"{'uncounted' if each.uncounted else f'of {each.seats}'} in use"
             for each in seats.by_options
         ),
         "overdraft": f"{seats.overdrawn} of {seats.overdraft} in use" if seats.overdraft else "",
@@ -215,21 +228,30 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
         "borrowing": f"{'on' if seats.borrowing.enabled else 'off'},"
         f" {seats.borrowing.pending} under way",
     }
+    if seats.uncounted:
+        del facts["borrowing"]
     for name, fact in facts.items():
         if fact:
             click.echo(f"{name:<10} {sanitize_for_terminal(fact)}")
     if seats.warning:
         click.echo(f"! {sanitize_for_terminal(seats.warning)}")
     click.echo()
-    print_table(ALLOCATION_COLUMNS, seats.servers.items())
+    print_allocations(ALLOCATION_COLUMNS, seats)
     print_products([*(seats.products or ()), *(seats.prices or ())])
+
+
+def print_allocations(columns: Columns[tuple[str, AllocationView]], seats: FeatureView) -> None:
+    """Print a feature's seats on each server; only those in use if the feature is uncounted."""
+    shown = select_columns(columns, "SERVER", "IN USE") if seats.uncounted else columns
+    print_table(shown, seats.servers.items())
 
 
 def _print_product_details(seats: FeatureView) -> None:
     """Print the use and the prices of a product that has no seats of its own."""
     click.echo(f"{'product':<10} {sanitize_for_terminal(seats.feature)}")
-    more = seats.deployed - seats.in_use
-    click.echo(f"{'seats':<10} {seats.in_use} in use; the unused units would pay for {more} more")
+    more = f"the unused units would pay for {seats.deployed - seats.in_use} more"
+    rest = "its units are uncounted" if seats.uncounted else more
+    click.echo(f"{'seats':<10} {seats.in_use} in use; {rest}")
     if seats.warning:
         click.echo(f"! {sanitize_for_terminal(seats.warning)}")
     print_products(seats.prices or ())

@@ -28,7 +28,8 @@ def free(
     A job scheduler should pass the job's owner with --user, because seats may be reserved for
     particular users.
 
-    For a product that is paid with units, this is the most seats that one checkout could get.
+    For a product that is paid with units, this is the most seats that one checkout could get. For
+    an uncounted feature it is 1000000, the most that one checkout may request.
 
     The number is 0 if all seats are in use, other requests are waiting, or the license has expired.
     If the feature does not exist (exit status 1) or no server responds (exit status 3), only an

@@ -7,9 +7,9 @@ from collections.abc import Callable
 import click
 
 from licraft.cli.common.options import PoolOptions, pool_options
-from licraft.cli.common.output import Columns, print_json, print_table, select_columns
+from licraft.cli.common.output import Columns, print_json, select_columns
 from licraft.cli.common.param_types import CountParam
-from licraft.cli.features import ALLOCATION_COLUMNS
+from licraft.cli.features import ALLOCATION_COLUMNS, print_allocations
 from licraft.schema.features import AllocationView, FeatureView
 from licraft.schema.fields import MAX_COUNT
 
@@ -183,7 +183,10 @@ def show(pool: PoolOptions, feature: str) -> None:
     if pool.as_json:
         print_json(view)
         return
-    print_table(_COLUMNS, view.servers.items())
+    print_allocations(_COLUMNS, view)
+    if view.uncounted:
+        click.echo("uncounted: every server grants seats without a limit")
+        return
     click.echo(f"free pool: {view.free} of {view.deployed} seats in service")
     click.echo(_describe_distribution_progress(view))
 

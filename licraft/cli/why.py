@@ -28,6 +28,7 @@ from licraft.cli.common.queue_messages import format_queue_position
 from licraft.errors import ClientError
 from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
+from licraft.schema.problems import SEATS_MOVING
 from licraft.schema.queue import QueuedView, QueueList, QueuePosition
 from licraft.util.user_host_matching import is_same_host, is_same_user
 
@@ -52,7 +53,7 @@ _QUOTE_COLUMNS: Columns[Quote] = {
     "PAID WITH": lambda quote: quote.feature,
     "PRICE": lambda quote: quote.price,
     "TO PAY": lambda quote: quote.count,
-    "FREE": lambda quote: quote.unused,
+    "FREE": lambda quote: "no limit" if quote.uncounted else quote.unused,
     "AVAILABLE": lambda quote: "yes" if quote.granted else f"no: {quote.detail or quote.reason}",
 }
 
@@ -178,6 +179,8 @@ def summarize_availability(check: Check) -> str:
     quote = next((each for each in check.alternatives or () if each.granted), None)
     if quote is not None and check.paid:
         return f"Yes: {_describe_price(check, quote)}."
+    if check.granted and (quote or check).uncounted:
+        return f"Yes: {check.feature} is uncounted, so there is no limit."
     if check.granted:
         unused = check.unused if quote is None else quote.unused
         are = "is" if unused == 1 else "are"
@@ -196,6 +199,8 @@ def _describe_price(check: Check, quote: Quote) -> str:
     text = f"{format_seats(check.count, check.feature)} {costs} {quote.count} {quote.feature}"
     if quote.count != quote.price:
         text += f" when leveled with this user's running programs ({quote.price} otherwise)"
+    if quote.uncounted:
+        return f"{text}, and {quote.feature} is uncounted"
     return f"{text}, and {quote.unused} {'is' if quote.unused == 1 else 'are'} free"
 
 
@@ -205,6 +210,8 @@ def suggest_actions(
     """Yield (label, instruction) pairs that suggest what the user or an administrator can do."""
     feature, needed = shlex.quote(check.feature), _needed_seats(check)
     match check.reason:
+        case "no_seats" if check.cause == SEATS_MOVING:
+            yield "What would help", check.help
         case "no_seats" if needed.count > check.in_service:
             yield "Request fewer", f"the pool has {_format_held(check, check.in_service)} in all"
             yield "Administrator", "add a license code: licraft license add-code CODE"

@@ -17,10 +17,13 @@ from datetime import date
 from typing import TypeVar
 
 from licraft.core.borrow_types import BorrowingLimits, BorrowReason, BorrowSource, LendLevel
-from licraft.core.license import CodeStatus, Entitlement
+from licraft.core.license import UNCOUNTED_SEATS, CodeStatus, Entitlement
 from licraft.core.product_version import SeatsByVersion, version_coverage_sort_key
-from licraft.core.seat_distribution import MAX_SEATS, distribute_new_seats
+from licraft.core.seat_distribution import MAX_SEATS, distribute_new_seats, split_seats_evenly
 from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
+
+_MIN_UNCOUNTED_SHARE = UNCOUNTED_SEATS // 20
+"""Half of what each of nine servers gets of an uncounted feature."""
 
 
 @dataclass(slots=True)
@@ -119,6 +122,30 @@ class FeatureSeats:
     """The part of `commuters` that groups of leveled checkouts hold (see `core.leveling`)."""
     capped_products: tuple[str, ...] = field(default=(), metadata=added_in_version(4))
     """The products that are paid with this feature and have a cap."""
+    is_unlimited: bool = field(default=False, metadata=added_in_version(4))
+    """Whether a valid license code is uncounted. This has nothing to do with `uncounted`.
+
+    `target` and `limits` are then kept, but do not apply.
+    """
+
+    @property
+    def is_ending_unlimited(self) -> bool:
+        """Whether a server has yet to release its unused share of an uncounted license that ended.
+
+        That takes a moment, or until its seats are reclaimed if it is down. Only text and views
+        may depend on this, because a huge counted license that shrinks looks the same.
+        """
+        return self.excess_seats > _MIN_UNCOUNTED_SHARE
+
+    @property
+    def has_unlimited_seats(self) -> bool:
+        """Whether `deployed` and the allocations are parts of `UNCOUNTED_SEATS`."""
+        return self.is_unlimited or self.is_ending_unlimited
+
+    @property
+    def shown_in_service(self) -> int:
+        """`deployed`, without what is left of an uncounted license that has ended."""
+        return self.desired_seats_in_service if self.is_ending_unlimited else self.deployed
 
     @property
     def is_removed(self) -> bool:
@@ -246,7 +273,11 @@ class FeatureSeats:
         count = self.desired_seats_in_service - self.deployed
         if count <= 0:
             return 0
-        given, rest = distribute_new_seats(count, self.allocations, self.target, servers)
+        if self.is_unlimited:
+            # The free pool gets a share too, so that a server that joins later needs no lender.
+            given, rest = split_seats_evenly(count, [*servers, ""]), 0
+        else:
+            given, rest = distribute_new_seats(count, self.allocations, self.target, servers)
         for server, seats in given.items():
             self._add_seats_at(server, seats)
         self.free += rest
@@ -332,7 +363,7 @@ class FeatureSeats:
     @property
     def has_server_below_target(self) -> bool:
         """Whether any server has fewer seats than the target distribution assigns to it."""
-        return any(
+        return not self.is_unlimited and any(
             self._non_retiring_seats(name) < count for name, count in (self.target or {}).items()
         )
 
@@ -377,7 +408,7 @@ class FeatureSeats:
 
     def borrowing_limits_at(self, server: str) -> BorrowingLimits:
         """Return the effective borrowing limits for `server`."""
-        if not self.limits:
+        if not self.limits or self.is_unlimited:
             return _NO_LIMITS
         own, everywhere = self.limits.get(server, _NO_LIMITS), self.limits.get("", _NO_LIMITS)
         return BorrowingLimits(
@@ -500,6 +531,7 @@ def _copy_entitlement(seats: FeatureSeats, entitlement: Entitlement | None, new_
 
     An entitlement of None means that the license grants no seats.
     """
+    seats.is_unlimited = entitlement is not None and entitlement.is_unlimited
     if entitlement is None:
         seats.entitled = seats.overdraft = 0
         seats.status = CodeStatus.REMOVED

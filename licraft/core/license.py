@@ -29,7 +29,10 @@ REPLACES = "replaces"
 OVERDRAFT = "overdraft"
 """The option that allows seats beyond a code's count. It applies only along with `REPLACES`."""
 UNCOUNTED_SEATS = 10**9
-"""The seats that stand for no limit, so that an uncounted feature needs no rules of its own."""
+"""The seats that stand for no limit, so that an uncounted feature needs no rules of its own.
+
+Text for people never shows this number, or a server's part of it.
+"""
 _CODE = re.compile(r"LIC1\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]+")
 
 
@@ -229,6 +232,9 @@ class Entitlement:
     `overdraft` is the number of seats that may be used beyond `count`. `versions` gives the seats
     licensed for each product version, including the overdraft.
 
+    If any valid code is uncounted, the feature `is_unlimited`. Its `count` is then exactly
+    `UNCOUNTED_SEATS`, and it has neither an overdraft nor a distribution.
+
     If no code is valid, `status` is that of the last code in the file. `version` and the dates then
     come from the codes with that status.
     """
@@ -244,6 +250,7 @@ class Entitlement:
     distribution: tuple[tuple[str, int], ...]
     versions: SeatsByVersion = ()
     overdraft: int = 0
+    is_unlimited: bool = False
 
 
 def legacy_version_key(version: str) -> tuple[tuple[int, str], ...]:
@@ -324,13 +331,39 @@ def licensed_seat_counts(
     pool_key: str | None = None,
     state_version: int = LATEST_STATE_VERSION,
 ) -> dict[str, int]:
-    """Return how many seats a license file grants for each feature, excluding overdrafts."""
+    """Return how many seats a license file grants for each feature, excluding overdrafts.
+
+    An uncounted feature has `UNCOUNTED_SEATS`, plus any counted seats for a newer version or other
+    options, so that their loss is noticed.
+    """
     found = dict.fromkeys([code.feature for code in license.codes if code.price is None], 0)
     statuses = license_code_statuses(license, pool, today, pool_key, state_version)
-    for code, status in zip(license.codes, statuses, strict=True):
-        if status is CodeStatus.VALID and code.price is None:
+    pairs = zip(license.codes, statuses, strict=True)
+    valid = [code for code, status in pairs if status is CodeStatus.VALID and code.price is None]
+    uncounted: dict[str, list[LicenseCode]] = {}
+    for code in valid:
+        if code.is_uncounted:
+            uncounted.setdefault(code.feature, []).append(code)
+            found[code.feature] = UNCOUNTED_SEATS
+    for code in valid:
+        others = uncounted.get(code.feature)
+        if not (others and (code.is_uncounted or any(_covers(o, code) for o in others))):
             found[code.feature] += code.count
     return found
+
+
+def _covers(code: LicenseCode, other: LicenseCode) -> bool:
+    """Return whether the seats of `code` serve every application that those of `other` serve."""
+    reach = product_version.version_coverage_sort_key
+    is_new_enough = reach(code.version or "") >= reach(other.version or "")
+    return is_new_enough and code.program_options == other.program_options
+
+
+def add_code_seats(seats: int, code: LicenseCode) -> int:
+    """Add a code's seats and overdraft to `seats`. Nothing is more than uncounted."""
+    if code.is_uncounted or seats == UNCOUNTED_SEATS:
+        return UNCOUNTED_SEATS
+    return seats + code.count + code.overdraft
 
 
 def compute_entitlements(
@@ -373,11 +406,13 @@ def _feature_entitlement(
     status = CodeStatus.VALID if valid else rows[-1][1]
     shown = [code for code, its in rows if its is status]
     expires = _latest_date if status is CodeStatus.EXPIRED else _earliest_date
-    shares = _sum_distributions(valid)
+    is_unlimited = any(code.is_uncounted for code in valid)
+    counted = [] if is_unlimited else valid
+    shares = _sum_distributions(counted)
     versions = _seats_by_version(valid) if state_version >= 2 else ()
     return Entitlement(
         feature=feature,
-        count=sum([code.count for code in valid]),
+        count=UNCOUNTED_SEATS if is_unlimited else sum([code.count for code in valid]),
         status=status,
         version=(versions[-1][0] or None) if versions else shown[-1].version,
         starts=_latest_date([code.starts for code in shown]),
@@ -388,7 +423,8 @@ def _feature_entitlement(
         if shares
         else (),
         versions=versions,
-        overdraft=sum([code.overdraft for code in valid]) if state_version >= 2 else 0,
+        overdraft=sum([code.overdraft for code in counted]) if state_version >= 2 else 0,
+        is_unlimited=is_unlimited,
     )
 
 
@@ -415,6 +451,7 @@ def _single_code_entitlement(
         distribution=(),
         versions=((code.version or "", code.count + overdraft),) if counted else (),
         overdraft=overdraft,
+        is_unlimited=valid and code.is_uncounted,
     )
 
 
@@ -424,7 +461,7 @@ def _seats_by_version(codes: list[LicenseCode]) -> SeatsByVersion:
     for code in codes:
         reach = product_version.version_coverage_sort_key(code.version or "")
         _, seats = found.get(reach, ("", 0))
-        found[reach] = (code.version or "", seats + code.count + code.overdraft)
+        found[reach] = (code.version or "", add_code_seats(seats, code))
     return tuple(found[reach] for reach in sorted(found))
 
 

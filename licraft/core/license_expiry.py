@@ -5,7 +5,13 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import date, timedelta
 
-from licraft.core.license import CodeStatus, LicenseCode, LicenseFile, licensed_seat_counts
+from licraft.core.license import (
+    UNCOUNTED_SEATS,
+    CodeStatus,
+    LicenseCode,
+    LicenseFile,
+    licensed_seat_counts,
+)
 from licraft.core.state_version import LATEST_STATE_VERSION
 
 EXPIRY_WARNING_DAYS = (30, 14, 7, 1)
@@ -66,7 +72,8 @@ class UpcomingExpiry:
     """An upcoming expiration: `seats` seats of a feature expire after the UTC date `day`.
 
     `days` is the number of days left, and `notice` is the value in `EXPIRY_WARNING_DAYS` whose
-    warning is due. If a price code expires, `seats` is 0.
+    warning is due. If a price code expires, `seats` is 0. `is_uncounted` means that the feature
+    stops being uncounted.
     """
 
     feature: str
@@ -74,6 +81,7 @@ class UpcomingExpiry:
     days: int
     seats: int
     notice: int
+    is_uncounted: bool = False
 
 
 def last_day_with_current_seats(
@@ -153,7 +161,8 @@ def find_upcoming_expiries(
         notice = min(n for n in EXPIRY_WARNING_DAYS if days <= n)
         for feature in features:
             if (fewer := before.get(feature, 0) - after.get(feature, 0)) > 0:
-                found[feature] = UpcomingExpiry(feature, day, days, fewer, notice)
+                is_uncounted = before[feature] >= UNCOUNTED_SEATS > after.get(feature, 0)
+                found[feature] = UpcomingExpiry(feature, day, days, fewer, notice, is_uncounted)
     return found
 
 

@@ -180,8 +180,13 @@ def explain_local_license(text: str) -> str:
     return next((explain_local_code(code) for code in codes if code.is_local), "")
 
 
-def explain_seat_setting_on_price(code: LicenseCode, setting: str) -> str:
-    """Explain why a price code cannot have a distribution or a borrowing threshold."""
+def explain_refused_seat_setting(code: LicenseCode, setting: str) -> str:
+    """Explain why a price code or an uncounted code cannot have a distribution or a threshold."""
+    if code.is_uncounted:
+        return (
+            f"the code for {code.feature} is uncounted, so it cannot have a {setting}: every "
+            "server grants its seats without a limit"
+        )
     return (
         f"the price code for {code.feature} has no seats, so it cannot have a {setting}: set that "
         "for the code of the counted feature"
@@ -311,9 +316,9 @@ def _parse_license_code_entry(entry: object, keys: tuple[VendorPublicKey, ...]) 
         raise _FieldError("code", str(fault)) from None
     if code.is_local:
         raise _FieldError("code", explain_local_code(code))
-    for key in _CODE_KEYS[1:] if code.price else ():
+    for key in _CODE_KEYS[1:] if code.price or code.is_uncounted else ():
         if entry.get(key) is not None:
-            raise _FieldError(key, explain_seat_setting_on_price(code, f"`{key}`"))
+            raise _FieldError(key, explain_refused_seat_setting(code, f"`{key}`"))
     distribution = _validate_seat_distribution(entry.get("distribution"), code.count)
     threshold = _validate_borrowing_threshold(
         entry.get("borrowing_threshold", entry.get("threshold"))

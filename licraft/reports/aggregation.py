@@ -8,6 +8,7 @@ from datetime import date, datetime, timedelta
 import numpy as np
 from msgspec import UNSET
 
+from licraft.core.license import UNCOUNTED_SEATS
 from licraft.reports.columns import Integers
 from licraft.reports.feature_timeline import (
     HOUR_MS,
@@ -69,6 +70,8 @@ class CalendarAggregator:
         days = max_by_index(self._days, use.peak_by_hour, self._days.max() + 1)
         wanted = np.maximum(days, max_by_index(self._days, use.peak_demand_by_hour, len(days)))
         demand, today = use.demand, licensed[0][1]
+        if is_uncounted := today == UNCOUNTED_SEATS:
+            seats = today = None
         enough = _compute_seats_by_percentile(demand)
         whole, months = self._compute_period_demand(use, demand)
         whole_days = self._length_ms // (24 * HOUR_MS)
@@ -99,6 +102,7 @@ class CalendarAggregator:
             growth=estimate_yearly_growth(months),
             products=products or UNSET,
             needed_for=list(rank_products_in_need(products)) if products and is_short else UNSET,
+            uncounted=is_uncounted or UNSET,
         )
 
     def find_busiest_time(self, use: FeatureTimeline) -> range:
@@ -147,6 +151,8 @@ class CalendarAggregator:
         wanted = max_by_index(self._months, use.peak_demand_by_hour, len(months))
         for month, most in zip(months, wanted.tolist(), strict=True):
             month.wanted = max(month.peak, most)
+            if month.licensed == UNCOUNTED_SEATS:
+                month.licensed, month.uncounted = None, True
         return months
 
     def summarize_by_hour(self, feature: str, use: FeatureTimeline) -> list[UsageRow]:

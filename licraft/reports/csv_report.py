@@ -19,6 +19,7 @@ from licraft.reports.usage_model import (
     FeatureUsage,
     UsageReport,
     list_products,
+    seats_cell,
     usage_row_cells,
 )
 from licraft.schema.usage_report import ProductUsage
@@ -53,7 +54,7 @@ def render_usage_csv(report: UsageReport) -> str:
         rows = [
             (
                 use.feature,
-                use.seats,
+                seats_cell(use.seats, use),
                 use.peak,
                 use.mean,
                 use.seat_hours,
@@ -64,7 +65,7 @@ def render_usage_csv(report: UsageReport) -> str:
                 *use.enough.values(),
                 use.offline_hours,
                 use.lingering_hours,
-                use.licensed,
+                seats_cell(use.licensed, use),
                 use.buy,
                 max(use.wanted_days, default=0),
                 use.needed,

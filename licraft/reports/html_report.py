@@ -13,11 +13,13 @@ from licraft.reports.usage_model import (
     DIRECT_USE,
     PERCENTILES,
     PRODUCT_COLUMNS,
+    UNCOUNTED,
     FeatureUsage,
     MonthUsageRow,
     UsageReport,
     list_products,
     optional_hour_columns,
+    seats_cell,
     usage_row_cells,
 )
 
@@ -92,7 +94,7 @@ def render_usage_html(report: UsageReport) -> str:
             [
                 (
                     use.feature,
-                    use.seats,
+                    seats_cell(use.seats, use),
                     *use.enough.values(),
                     use.idle,
                     use.peak,
@@ -244,6 +246,8 @@ def _render_table(heads: Iterable[str], rows: Iterable[tuple[object, ...]]) -> s
 
 
 def _render_cell(value: object) -> str:
+    if value is UNCOUNTED:  # It stands in a column of numbers.
+        return f"<td>{UNCOUNTED}</td>"
     if isinstance(value, str):
         return f"<td class=name>{_escape_text(value)}</td>"
     return f"<td>{'-' if value is None else f'{value:,}'}</td>"

@@ -9,7 +9,10 @@ from collections.abc import Mapping
 from licraft.schema.events import SeatChange
 
 LicensedSeatHistory = list[tuple[float, int | None]]
-"""A feature's (start time, licensed seats) pairs, newest first. The seats are None if unknown."""
+"""A feature's (start time, licensed seats) pairs, newest first.
+
+The seats are None if unknown, and `UNCOUNTED_SEATS` while the feature was uncounted.
+"""
 
 
 class LicenseChangeLog:

@@ -151,6 +151,8 @@ def format_recommendation(use: FeatureUsage) -> str:
         return "Its checkouts cost no units."
     if not use.enough["100"]:
         return "Nobody used it." if not use.denied else "Nobody got a seat."
+    if use.uncounted:
+        return f"It is uncounted. Its peak was {_format_seats(use.peak, products)}."
     enough = use.enough["99"]
     sentence = f"{_format_seats(enough, products)} would have served 99 % of the requests at once"
     if use.seats is None:

@@ -10,6 +10,7 @@ from licraft.schema.usage_report import ProductUsage
 
 PERCENTILES = (95, 99, 100)
 """The percentages of requests for which a report states how many seats would have sufficed."""
+UNCOUNTED = "uncounted"
 
 
 class UsageRow(Struct):
@@ -33,12 +34,18 @@ class MonthUsageRow(UsageRow):
     `wanted` is the peak demand: the seats in use plus the seats of waiting and denied requests.
     `enough` maps a percentage, such as 99, to the number of seats needed to grant that share of the
     requests immediately. `licensed` is the licensed seat count for most of the month, or None if
-    the log does not show it.
+    the log does not show it or the feature was `uncounted`.
     """
 
     wanted: int = 0
     enough: dict[str, int] = {}
     licensed: int | None = None
+    uncounted: bool | UnsetType = UNSET
+
+
+def seats_cell(seats: int | None, row: FeatureUsage | MonthUsageRow) -> int | str | None:
+    """Return a row's licensed seats or seats in service as a table cell."""
+    return UNCOUNTED if row.uncounted else seats
 
 
 def usage_row_cells(share: UsageRow) -> tuple[object, ...]:
@@ -46,7 +53,7 @@ def usage_row_cells(share: UsageRow) -> tuple[object, ...]:
     row = share.feature, share.name, share.peak, share.seat_hours, share.requests, share.denied
     if not isinstance(share, MonthUsageRow):
         return row
-    return *row, share.wanted, *share.enough.values(), share.licensed
+    return *row, share.wanted, *share.enough.values(), seats_cell(share.licensed, share)
 
 
 class FeatureUsage(Struct):
@@ -70,6 +77,8 @@ class FeatureUsage(Struct):
 
     The seats of a counted feature are units, and `products` breaks its figures down. If there are
     too few units, `needed_for` lists the products that need more, the neediest first.
+
+    A feature that is `uncounted` today has no `seats`, `idle`, `licensed` or `buy`.
     """
 
     feature: str
@@ -95,6 +104,7 @@ class FeatureUsage(Struct):
     growth: int = 0
     products: list[ProductUsage] | UnsetType = UNSET
     needed_for: list[str] | UnsetType = UNSET
+    uncounted: bool | UnsetType = UNSET
 
 
 PRODUCT_COLUMNS: dict[str, Callable[[ProductUsage], float]] = {

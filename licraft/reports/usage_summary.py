@@ -9,6 +9,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from itertools import pairwise
 
+from licraft.core.license import UNCOUNTED_SEATS
 from licraft.reports.feature_timeline import HOUR_MS
 from licraft.reports.license_history import LicensedSeatHistory, prevailing_seat_count
 from licraft.reports.periods import ReportPeriod, last_included_day, start_of_day
@@ -51,7 +52,7 @@ class UsageSummaryBuilder:
         return [
             self._summarize_feature(use, history(use.feature, use.licensed))
             for use in report.features
-            if use.seats is not None or use.enough["100"] or use.products
+            if use.seats is not None or use.uncounted or use.enough["100"] or use.products
         ]
 
     def _summarize_feature(self, use: FeatureUsage, history: LicensedSeatHistory) -> FeatureNeed:
@@ -60,7 +61,8 @@ class UsageSummaryBuilder:
             wanted = [month.wanted for month in use.months]
             enough = [month.enough["99"] for month in use.months]
         else:
-            licensed = [prevailing_seat_count(history, begin, end) for begin, end in self._days]
+            days = (prevailing_seat_count(history, begin, end) for begin, end in self._days)
+            licensed = [None if seats == UNCOUNTED_SEATS else seats for seats in days]
             wanted, enough = use.wanted_days, []
         return FeatureNeed(
             feature=use.feature,
@@ -79,6 +81,7 @@ class UsageSummaryBuilder:
             growth=use.growth,
             products=use.products,
             needed_for=use.needed_for,
+            uncounted=use.uncounted,
         )
 
     def _is_license_a_week_old(self, history: LicensedSeatHistory) -> bool:

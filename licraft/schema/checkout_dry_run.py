@@ -22,6 +22,7 @@ class Quote(Struct):
     leveled: bool = False
     reason: str = ""
     detail: str = ""
+    uncounted: bool | UnsetType = UNSET
 
 
 class Check(Struct):
@@ -42,6 +43,8 @@ class Check(Struct):
     in which they are tried. The other fields describe the first that would be granted, or else
     the one that the denial is about. If that one costs units, `paid` says how many, and `in_use`,
     `in_service` and `holders` refer to the units. `unused` always counts seats of the product.
+
+    `uncounted` means that neither the license nor the policy limits these seats or units.
     """
 
     feature: str
@@ -66,3 +69,4 @@ class Check(Struct):
     ahead: int | None = None
     paid: FeatureCount | UnsetType = UNSET
     alternatives: list[Quote] | UnsetType = UNSET
+    uncounted: bool | UnsetType = UNSET

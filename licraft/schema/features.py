@@ -84,12 +84,14 @@ class VersionView(Struct):
 
     A `version` of null means all versions.
 
-    `free` is the number of seats that a request for this version could get now.
+    `free` is the number of seats that a request for this version could get now. The version is
+    `uncounted` if an uncounted code covers it.
     """
 
     version: str | None
     seats: int
     free: int
+    uncounted: bool | UnsetType = UNSET
 
 
 class OptionSeatsView(Struct):
@@ -98,6 +100,7 @@ class OptionSeatsView(Struct):
     options: list[str]
     seats: int
     in_use: int
+    uncounted: bool | UnsetType = UNSET
 
 
 class ProductView(Struct):
@@ -139,6 +142,9 @@ class FeatureView(Struct):
     which servers exceed their targets; those seats move when they are checked in. `missing` is the
     total by which servers fall short.
 
+    If the feature is `uncounted`, its seats add up to a number that no use reaches, so that a
+    program which does not know the flag still finds free seats. Do not show those numbers.
+
     `index` is the Raft log index of this state.
     """
 
@@ -172,6 +178,7 @@ class FeatureView(Struct):
     waiting_for: WaitingFor = {}  # the requests that this server knows of
     wanted: int = 0  # seats requested by the waiting requests that are not held back
     by_options: list[OptionSeatsView] = []  # empty unless the codes have different options
+    uncounted: bool | UnsetType = UNSET  # true if the license sets no limit, otherwise omitted
     # The rest is omitted unless the feature has a part in a price code.
     leveled: int | UnsetType = UNSET  # the part of both `in_use` and `commuters` that groups hold
     products: list[ProductView] | UnsetType = UNSET

@@ -9,7 +9,8 @@ class FeatureHistory(Struct):
     """The usage time series of one feature, with one value per interval, newest last.
 
     `in_use`, `in_service` and `waiting` are the peak numbers of seats during each interval.
-    `denied` is the number of requests denied during each interval.
+    `denied` is the number of requests denied during each interval. `in_service` is 0 while the
+    feature is uncounted.
     """
 
     in_use: list[int]

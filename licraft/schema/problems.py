@@ -7,6 +7,8 @@ from msgspec import Struct
 from licraft.schema.servers import ServerList
 
 TIME_LIMIT = "time_limit"
+SEATS_MOVING = "seats_moving"
+"""The `cause` of a `no_seats` denial for a feature that is uncounted, or was until just now."""
 PRODUCT_CAP = "cap"
 """The `cause` if a product has no seats left, so that more units would not help."""
 RELAY_FAILED = "relay_failed"

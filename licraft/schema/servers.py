@@ -62,6 +62,7 @@ class ServerView(Struct, omit_defaults=True):
     healthy: bool = True
     generation: int = 1
     witness: bool = False
+    uncounted: bool = False  # it grants an uncounted feature, of which `allocated` has the use
 
 
 class ClockAnswer(Struct):

@@ -48,6 +48,7 @@ class FeatureNeed(Struct):
     growth: int = 0
     products: list[ProductUsage] | UnsetType = UNSET
     needed_for: list[str] | UnsetType = UNSET
+    uncounted: bool | UnsetType = UNSET
 
 
 class DeniedAsker(Struct):

@@ -19,7 +19,7 @@ from licraft.core.events import (
     PoolHeldChanged,
     SeatsBorrowed,
 )
-from licraft.core.license import CodeStatus
+from licraft.core.license import UNCOUNTED_SEATS, CodeStatus
 from licraft.core.pool_held_seats import HoldPurpose
 from licraft.core.price_schedules import current_prices, find_invalid_products
 from licraft.core.prices import requested_feature
@@ -215,7 +215,9 @@ class ChangeEventEmitter:
         }
         self._licensed = after
         return {
-            name: SeatChange(before.get(name, 0), after.get(name, 0))
+            name: SeatChange(
+                before.get(name, 0), after.get(name, 0), after.get(name) == UNCOUNTED_SEATS
+            )
             for name in sorted(before.keys() | after.keys())
             if before.get(name, 0) != after.get(name, 0)
         }
@@ -226,7 +228,9 @@ def _describe_seat_changes(changed: dict[str, SeatChange]) -> list[str]:
     if not changed:
         return []
     parts = [
-        f"{name} has {seats.after} (before: {seats.before})" for name, seats in changed.items()
+        f"{name} {'is uncounted' if seats.uncounted else f'has {seats.after}'} "
+        f"(before: {'uncounted' if seats.before == UNCOUNTED_SEATS else seats.before})"
+        for name, seats in changed.items()
     ]
     more = (
         [f"{len(parts) - _MAX_FEATURES_NAMED} more features"] if parts[_MAX_FEATURES_NAMED:] else []

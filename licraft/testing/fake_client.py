@@ -55,6 +55,7 @@ class FakeClient(Client):
     """A `Client` that grants seats from memory, without a server.
 
     By default every request is granted. If `seats` is given, it limits the seats of each feature.
+    A feature whose count is None is uncounted.
 
         client = FakeClient({"cad": 1})
         seat = client.checkout("cad")
@@ -67,7 +68,7 @@ class FakeClient(Client):
 
     def __init__(
         self,
-        seats: Mapping[str, int] | None = None,
+        seats: Mapping[str, int | None] | None = None,
         *,
         versions: Mapping[str, str] | None = None,
         options: Mapping[str, Mapping[str, str]] | None = None,

@@ -55,7 +55,7 @@ class FakeLicense:
 
     def __init__(
         self,
-        seats: Mapping[str, int] | None,
+        seats: Mapping[str, int | None] | None,
         versions: Mapping[str, str],
         options: Mapping[str, Mapping[str, str]],
         prices: Sequence[PriceCode],
@@ -122,9 +122,10 @@ class FakeLicense:
             required.check_options(feature, options)
         except NotLicensed as denial:
             return denial
-        if self.seats is not None and used + count > self.seats[feature]:
-            text = f"{feature}: {used} of {self.seats[feature]} seats are in use"
-            return make_no_seats_error(text, used, self.seats[feature])
+        total = (self.seats or {}).get(feature)
+        if total is not None and used + count > total:
+            text = f"{feature}: {used} of {total} seats are in use"
+            return make_no_seats_error(text, used, total)
         return FakeGrant(feature, count, self._versions.get(feature), options)
 
     def _try_price(self, offer: _Offer, count: int, client: ClientInfo) -> FakeGrant | Denied:
@@ -144,8 +145,8 @@ class FakeLicense:
                 text = f"this group already runs {most - left} and its price table ends at {most}"
                 return make_no_seats_error(f"{product}: {text}", most - left, most, PRODUCT_CAP)
             units = group_charge([*others, member]) - group_charge(others)
-        if self.seats is not None:
-            used, total = self.count_in_use(price.paid_with), self.seats[price.paid_with]
+        if (total := (self.seats or {}).get(price.paid_with)) is not None:
+            used = self.count_in_use(price.paid_with)
             if used + units > total:
                 free = f"{total - used} {'is' if total - used == 1 else 'are'} free"
                 text = f"{product} needs {units} {price.paid_with} and {free}"

@@ -264,7 +264,7 @@ class InProcessPool:
 
     def license_text(
         self,
-        features: Mapping[str, int],
+        features: Mapping[str, int | None],
         *,
         sequence: int | None = None,
         distribution: Mapping[str, str] | None = None,
@@ -277,7 +277,8 @@ class InProcessPool:
         """Return a signed license file for the seat counts in `features`, and for `prices`.
 
         `distribution` maps a feature to its seats per server, such as "alpha:4^beta:2". `expires`,
-        `version` and `options` apply to `features` only: a `PriceCode` has its own.
+        `version` and `options` apply to `features` only: a `PriceCode` has its own. A count of
+        None makes a feature uncounted.
         """
         codes = []
         for feature, count in features.items():
@@ -285,6 +286,7 @@ class InProcessPool:
                 key or self.key,
                 feature=feature,
                 count=count,
+                uncounted=count is None,
                 expires=expires,
                 version=version,
                 options=options,
@@ -303,7 +305,7 @@ class InProcessPool:
 
     async def install(
         self,
-        features: Mapping[str, int],
+        features: Mapping[str, int | None],
         *,
         at: str | None = None,
         distribution: Mapping[str, str] | None = None,

@@ -12,7 +12,7 @@ export function Distribution({ seats }) {
   const targets = servers.some(([, share]) => share.target !== null);
   return html`<h3>
       Distribution
-      ${canChange() && html`<button aria-label="Edit distribution" onClick=${() => openDistributionDialog(seats)}>Edit</button>`}
+      ${canChange() && !seats.uncounted && html`<button aria-label="Edit distribution" onClick=${() => openDistributionDialog(seats)}>Edit</button>`}
     </h3>
     <table class="small">
       <thead>
@@ -28,7 +28,7 @@ export function Distribution({ seats }) {
           ([name, share]) => html`<tr key=${name}>
             <td>${name}</td>
             <td class="number">${formatNumber(share.in_use)}</td>
-            <td class="number">${formatNumber(share.allocated)}</td>
+            <td class="number">${seats.uncounted ? "no limit" : formatNumber(share.allocated)}</td>
             ${targets && html`<td class="number">${formatNumber(share.target ?? 0)}</td>`}
           </tr>`,
         )}

@@ -10,7 +10,7 @@ import { batch, html, signal } from "./library.js";
 import { updateView, view } from "./router.js";
 import { currentSearch } from "./search.js";
 import { SeatBar, Sparkline } from "./seat-bar.js";
-import { canGrant, feature, featuresLoaded, freeSeats, offlineSeats, rowOf, seatsShort } from "./state.js";
+import { canGrant, feature, featuresLoaded, freeSeats, offlineSeats, rowOf, seatsShort, usedSeats } from "./state.js";
 import { countNonCompeting } from "./wait-reasons.js";
 
 const INITIAL_ROWS = 60;
@@ -113,6 +113,8 @@ function subtitle({ products = [], version }) {
 function FeatureRow({ name, open }) {
   const seats = feature(name).value;
   const free = freeSeats(seats);
+  // An uncounted feature has no number of free seats, so its use is shown instead.
+  const [figure, caption] = seats.uncounted ? [usedSeats(seats), "in use"] : [free, `free of ${formatNumber(seats.deployed)}`];
   // A click that finishes a text selection does not toggle the row.
   const click = ({ currentTarget }) => {
     const selection = getSelection();
@@ -138,8 +140,8 @@ function FeatureRow({ name, open }) {
       </div>
       <${SeatBar} seats=${seats} />
       <div class=${canGrant.value && (free || seats.reserved) ? "free" : "free none"}>
-        <b class=${free >= LARGE_COUNT ? "long" : ""}>${canGrant.value ? formatNumber(free) : "0"}</b>
-        <small class="soft">${canGrant.value ? `free of ${formatNumber(seats.deployed)}` : "no quorum"}</small>
+        <b class=${figure >= LARGE_COUNT ? "long" : ""}>${canGrant.value ? formatNumber(figure) : "0"}</b>
+        <small class="soft">${canGrant.value ? caption : "no quorum"}</small>
       </div>
       <${Sparkline} seats=${seats} />
       <${StatusNotes} seats=${seats} />

@@ -107,15 +107,26 @@ function featureHeadline() {
   return { bad: "", rest: `${well} feature has free seats. ${others}`.trim() };
 }
 
+/** Format `3 of 10 seats in use.` The seats of uncounted features are named separately. */
+function describeUse(all) {
+  const counted = all.filter((seats) => !seats.uncounted);
+  const uncounted = all.filter((seats) => seats.uncounted);
+  const used = (some) => some.reduce((sum, seats) => sum + usedSeats(seats), 0);
+  const total = counted.reduce((sum, seats) => sum + seats.deployed, 0);
+  const parts = [
+    (counted.length || !uncounted.length) && `${formatNumber(used(counted))} of ${formatCount(total, "seat")}`,
+    uncounted.length && formatCount(used(uncounted), "uncounted seat"),
+  ];
+  return `${parts.filter(Boolean).join(" and ")} in use.`;
+}
+
 /** The line below the headline: how many servers are up and how many seats are in use. */
 export function statisticsLine() {
   const servers = pool.value.servers.filter(isVoter);
   const all = servers.length;
   const up = servers.filter(isReachable).length;
   if (!canGrant.value) return `${up} of ${all} servers reachable. The seat counts below are the last committed values.`;
-  const taken = features.value.reduce((sum, seats) => sum + usedSeats(seats), 0);
-  const seats = features.value.reduce((sum, item) => sum + item.deployed, 0);
-  const inUse = featuresLoaded.value ? `${formatNumber(taken)} of ${formatCount(seats, "seat")} in use.` : "";
+  const inUse = featuresLoaded.value ? describeUse(features.value) : "";
   if (all === 1) return inUse;
   if (up === all && originalServer.value) return `This browser cannot reach ${originalServer.value}, but the pool has not marked it as down. ${inUse}`;
   if (!pool.value.leader) return `${up} of ${all} servers reachable. ${inUse}`;

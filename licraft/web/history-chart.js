@@ -58,7 +58,7 @@ function series(recent, name) {
   return [
     [...times, Math.max(end + 1, now() / 1000)],
     [...known.in_use, seats.in_use],
-    [...known.in_service, seats.deployed],
+    seats.uncounted ? [...known.in_service.map((count) => count || null), null] : [...known.in_service, seats.deployed],
     [...known.waiting, seatsShort(seats)],
     [...known.denied, 0],
   ];

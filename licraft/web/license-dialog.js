@@ -125,7 +125,7 @@ function CodeChange({ code, sign }) {
   const inUse = sign === "−" ? seatsInUse(code) : 0;
   const what = code.paid_with
     ? html`<b>${code.feature}</b> at ${[formatPrice(code), ...priceTerms(code)].join(", ")}`
-    : html`${formatCount(code.count, "seat")} of <b>${code.feature}</b>`;
+    : html`${code.uncounted ? "uncounted seats" : formatCount(code.count, "seat")} of <b>${code.feature}</b>`;
   return html`<li class=${sign === "+" ? "plus" : "minus"}>
     <b aria-hidden="true">${sign}</b>
     <span>

@@ -45,7 +45,8 @@ export const ServerList = ({ all }) =>
     )}
   </ul>`;
 
-function describeSeats({ witness, in_use: inUse, allocated }) {
+function describeSeats({ witness, in_use: inUse, allocated, uncounted }) {
+  if (uncounted) return `${formatNumber(inUse)} in use`;
   const seats = `${formatNumber(inUse)} of ${formatNumber(allocated)} in use`;
   if (!witness) return seats;
   return allocated ? `witness, ${seats}` : "witness, holds no seats";

@@ -58,10 +58,12 @@ const Prices = ({ all }) =>
   html`<ul class="codes">
     ${all.map((product) => {
       const units = feature(product.paid_with).value;
-      const free = formatUnits({ feature: product.paid_with, count: units ? freeSeats(units) : 0 });
+      const free = units?.uncounted
+        ? "no limit"
+        : `${formatUnits({ feature: product.paid_with, count: units ? freeSeats(units) : 0 })} free`;
       const used = `${formatCount(product.in_use, "seat")} in use for ${formatUnits({ feature: product.paid_with, count: product.units })}`;
       return html`<li>
-        ${product.price && `${formatPrice(product)}. `}${used}, <a href=${viewUrl({ feature: product.paid_with })}>${free} free</a>.
+        ${product.price && `${formatPrice(product)}. `}${used}, <a href=${viewUrl({ feature: product.paid_with })}>${free}</a>.
         <${PriceNotes} product=${product} />
       </li>`;
     })}

@@ -52,5 +52,7 @@ export const priceTerms = ({ cap, level = [], add_up: addUp }) =>
   ].filter(Boolean);
 
 /** Describe a license code: `5 seats of cad`, or for a price code `sim at 25 units per seat`. */
-export const describeCode = (code, withFeature = true) =>
-  code.paid_with ? `${code.feature} at ${formatPrice(code)}` : describeSeats(code, withFeature);
+export function describeCode(code, withFeature = true) {
+  if (code.uncounted) return withFeature ? `uncounted seats of ${code.feature}` : "Uncounted seats";
+  return code.paid_with ? `${code.feature} at ${formatPrice(code)}` : describeSeats(code, withFeature);
+}

@@ -11,6 +11,7 @@ const MAX_LABELED_SERVERS = 4;
  * reserved seats belong to no particular server, so they are spread evenly over all idle seats.
  */
 export function SeatBar({ seats }) {
+  if (seats.uncounted) return html`<div class="bar soft">Uncounted: no limit</div>`;
   const servers = Object.entries(seats.servers).filter(([, share]) => share.allocated);
   const parts = servers.map(
     ([name, share]) => `${name} ${share.in_use} of ${share.allocated} in use`,
@@ -69,7 +70,7 @@ export function Sparkline({ seats }) {
   const known = usageHistory.value?.features.get(seats.feature);
   if (!known) return html`<span class="curve" />`;
   const levels = [...known.in_use, usedSeats(seats)];
-  const top = Math.max(seats.deployed, ...known.in_service, ...levels, 1);
+  const top = Math.max(seats.uncounted ? 0 : seats.deployed, ...known.in_service, ...levels, 1);
   const x = (index) => ((100 * index) / Math.max(1, levels.length - 1)).toFixed(1);
   const y = (number) => (27 - (24 * number) / top).toFixed(1);
   const line = levels.map((number, index) => `${x(index)},${y(number)}`).join(" ");
@@ -77,7 +78,7 @@ export function Sparkline({ seats }) {
   return html`<svg class="curve" viewBox="0 0 100 28" preserveAspectRatio="none" role="img"
     aria-label=${`Peak since ${since}: ${Math.max(...levels)} in use`}>
     <polygon points=${`0,28 ${line} 100,28`} />
-    <line x1="0" x2="100" y1=${y(seats.deployed)} y2=${y(seats.deployed)} />
+    ${!seats.uncounted && html`<line x1="0" x2="100" y1=${y(seats.deployed)} y2=${y(seats.deployed)} />`}
     <polyline points=${line} />
   </svg>`;
 }

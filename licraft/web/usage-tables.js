@@ -34,9 +34,10 @@ export function FeatureTable({ report, features, chosen, onChoose }) {
     >`;
   const advice = (use) => html`<span class=${shortAdvice(use).kind}>${shortAdvice(use).text}</span>`;
   const next = (use) => (use.next === null ? html`<span class="soft">(${formatNumber(use.enough)})</span>` : formatNumber(use.next));
+  const licensed = numberColumn("Licensed", "licensed");
   const columns = [
     { title: "Feature", field: "feature", kind: "what", cell: (use) => (chosen ? link(use) : use.feature) },
-    numberColumn("Licensed", "licensed"),
+    { ...licensed, cell: (use) => (use.uncounted ? "uncounted" : licensed.cell(use)) },
     numberColumn("Peak demand", "wanted", hasForecast(report) ? "wide" : ""),
     numberColumn("Needed", "enough"),
     numberColumn("Denied", "denied", "wide"),

@@ -51,6 +51,7 @@ export const byUrgency = (a, b) =>
 
 /** Short advice for a feature, with a CSS class as `kind`. */
 export function shortAdvice(use) {
+  if (use.uncounted) return { kind: "soft", text: "no limit" };
   if (use.licensed === null) return { kind: "soft", text: "not licensed" };
   if (use.buy) return { kind: "bad", text: `buy ${formatNumber(use.buy)}${use.growth ? " now" : ""}` };
   if (shortfall(use)) return { kind: "bad", text: `${formatCount(shortfall(use), seatNoun(use))} short` };

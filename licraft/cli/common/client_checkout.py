@@ -20,6 +20,7 @@ from licraft.cli.common.messages import is_stderr_terminal, print_message
 from licraft.cli.common.queue_messages import print_queue_position
 from licraft.client import Client, Seat, Seats, _ca_expiry
 from licraft.errors import ClientError, Denied, NoSeatsAvailable
+from licraft.schema.problems import SEATS_MOVING
 from licraft.util.value_parsing import format_duration
 
 OFFLINE_WARNING_S = 86_400.0
@@ -91,7 +92,7 @@ def clarify_oversized_request(
     Such a checkout can never succeed, however long the user waits. In all other cases `error` is
     returned unchanged, as it is if an alternative could serve the request.
     """
-    if alternatives or not isinstance(error, NoSeatsAvailable):
+    if alternatives or not isinstance(error, NoSeatsAvailable) or error.cause == SEATS_MOVING:
         return error
     with suppress(ClientError):
         for feature, count in wanted.items():

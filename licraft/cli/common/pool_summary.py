@@ -27,6 +27,9 @@ _STATE_CODES = {
 }
 
 
+NO_LIMIT = "no limit"
+
+
 def count_needed_seats(feature: FeatureView) -> int:
     """Return the total number of seats that a feature's queued requests are waiting for.
 
@@ -127,6 +130,20 @@ def _list_voting_servers(pool: PoolView) -> list[ServerView]:
     return [server for server in pool.servers if server.state not in ("joining", "removing")]
 
 
+def format_use(features: Sequence[FeatureView]) -> str:
+    """Return `3 of 10 seats in use`. The seats of uncounted features are named separately."""
+    counted = [feature for feature in features if not feature.uncounted]
+    uncounted = [feature for feature in features if feature.uncounted]
+    parts = []
+    if counted or not uncounted:
+        there = sum(feature.deployed for feature in counted)
+        parts.append(f"{sum(map(count_used_seats, counted))} of {format_seats(there)}")
+    if uncounted:
+        used = sum(map(count_used_seats, uncounted))
+        parts.append(f"{used} uncounted seat{'' if used == 1 else 's'}")
+    return f"{' and '.join(parts)} in use"
+
+
 def format_pool_summary(pool: PoolView, features: Sequence[FeatureView]) -> str:
     """Return a one-line summary of the pool.
 
@@ -134,14 +151,10 @@ def format_pool_summary(pool: PoolView, features: Sequence[FeatureView]) -> str:
     """
     servers = _list_voting_servers(pool)
     down = [server.name for server in servers if server.state == "down"]
-    in_use, there = sum(map(count_used_seats, features)), sum(f.deployed for f in features)
     waited = [feature for feature in features if count_needed_seats(feature)]
     witnesses = sum(server.witness for server in servers)
     roles = f" ({witnesses} witness{'es' * (witnesses > 1)})" if witnesses else ""
-    figures = (
-        f"{len(servers) - len(down)} of {len(servers)} servers{roles}, {in_use} of "
-        f"{format_seats(there)} in use"
-    )
+    figures = f"{len(servers) - len(down)} of {len(servers)} servers{roles}, {format_use(features)}"
     if is_electing_leader(pool):
         return f"Electing a leader, still granting seats: {figures}"
     if pool.leader is None:

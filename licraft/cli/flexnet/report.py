@@ -14,6 +14,8 @@ from licraft.cli.flexnet import formatting
 
 REFUSED = 'Cannot connect to license server system. (-15,570:111 "Connection refused")'
 NO_DATA = "Cannot read data from license server system. (-16,287)"
+_UNCOUNTED_LICENSE = "uncounted nodelocked license locked to NOTHING (hostid=ANY)"
+"""FlexNet has only node-locked uncounted licenses, so parsers know no other wording."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,7 +104,8 @@ class FeatureSection:
     version: str
     vendor: str
     expires: date | None
-    issued: int
+    issued: int | None
+    """The licensed seats, or None if the feature is uncounted."""
     uses: list[FlexnetHolder | FlexnetReservation | FlexnetQueuedRequest] = field(
         default_factory=list
     )
@@ -114,17 +117,20 @@ class FeatureSection:
 
     def format_lines(self) -> Iterator[str]:
         """Yield the lines of the feature's section."""
-        yield (
-            f"Users of {self.name}:  (Total of {_format_license_count(self.issued)} issued;"
-            f"  Total of {_format_license_count(self.in_use)} in use)"
-        )
+        if self.issued is None:
+            yield f"Users of {self.name}:  (Uncounted, node-locked)"
+        else:
+            yield (
+                f"Users of {self.name}:  (Total of {_format_license_count(self.issued)} issued;"
+                f"  Total of {_format_license_count(self.in_use)} in use)"
+            )
         yield ""
         if self.uses:
             yield (
                 f'  "{self.name}" v{self.version}, vendor: {self.vendor},'
                 f" expiry: {formatting.format_license_date(self.expires)}"
             )
-            yield "  floating license"
+            yield f"  {_UNCOUNTED_LICENSE if self.issued is None else 'floating license'}"
             yield ""
             yield from (use.format_line(self.version) for use in self.uses)
             yield ""
@@ -182,13 +188,18 @@ class LicenseLine:
 
     feature: str
     version: str
-    count: int
+    count: int | None
+    """None if the license is uncounted."""
     vendor: str
     expires: date | None
 
+    @property
+    def _count_text(self) -> str:
+        return "uncounted" if self.count is None else str(self.count)
+
     def format_table_row(self) -> str:
         """Format the license as a row of the `lmstat -i` table."""
-        cells = ((self.feature, 31), (self.version, 11), (str(self.count), 12), (self.vendor, 13))
+        cells = ((self.feature, 31), (self.version, 11), (self._count_text, 12), (self.vendor, 13))
         return (
             " ".join(text.ljust(width) for text, width in cells)
             + f" {formatting.format_license_date(self.expires)}"
@@ -197,7 +208,7 @@ class LicenseLine:
     def format_increment_line(self) -> str:
         """Format the license as an INCREMENT line of a FlexNet license file."""
         end = formatting.format_license_date(self.expires) if self.expires else "permanent"
-        return f"INCREMENT {self.feature} {self.vendor} {self.version} {end} {self.count}"
+        return f"INCREMENT {self.feature} {self.vendor} {self.version} {end} {self._count_text}"
 
 
 def format_banner(tool: str = "lmstat", program: str = "lmutil") -> str:

@@ -167,13 +167,14 @@ class LmstatSnapshot:
                 for request in self._list_waiting(seats)
                 if request.server in servers
             ]
+            # Scripts subtract the seats in use to get those that they can still have.
+            issued = seats.deployed if _has_only_prices(seats) else seats.entitled
             yield FeatureSection(
                 seats.feature,
                 formatting.format_version(seats.version),
                 vendors.get(seats.feature, "licraft"),
                 formatting.parse_api_date(seats.expires),
-                # Scripts subtract the seats in use to get those that they can still have.
-                seats.deployed if _has_only_prices(seats) else seats.entitled,
+                None if seats.uncounted else issued,
                 uses,
             )
 
@@ -392,7 +393,7 @@ def _build_license_line(code: CodeView) -> LicenseLine:
     return LicenseLine(
         code.feature,
         formatting.format_version(code.version),
-        code.count,
+        None if code.uncounted else code.count,
         formatting.format_vendor(code.vendor),
         formatting.parse_api_date(code.expires),
     )

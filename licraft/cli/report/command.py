@@ -42,7 +42,7 @@ _NAME_NORMALIZERS = {"user": canonical_user_names, "host": canonical_host_names}
 
 USAGE_COLUMNS: Columns[FeatureUsage] = {
     "FEATURE": lambda use: use.feature,
-    "SEATS": lambda use: use.seats,
+    "SEATS": lambda use: "uncounted" if use.uncounted else use.seats,
     "PEAK": lambda use: use.peak,
     "MEAN": lambda use: use.mean,
     "SEAT-HOURS": lambda use: use.seat_hours,
@@ -58,7 +58,7 @@ USAGE_COLUMNS: Columns[FeatureUsage] = {
 MONTH_COLUMNS: Columns[MonthUsageRow] = {
     "FEATURE": lambda month: month.feature,
     "MONTH": lambda month: month.name,
-    "LICENSED": lambda month: month.licensed,
+    "LICENSED": lambda month: "uncounted" if month.uncounted else month.licensed,
     "PEAK": lambda month: month.peak,
     "WANTED": lambda month: month.wanted,
     "FOR 99%": lambda month: month.enough["99"],

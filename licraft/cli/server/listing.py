@@ -6,7 +6,7 @@ import click
 
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, print_json, print_table
-from licraft.cli.common.pool_summary import servers_for_display
+from licraft.cli.common.pool_summary import NO_LIMIT, servers_for_display
 from licraft.cli.common.watch import watch_option
 from licraft.schema.servers import ServerView
 
@@ -15,7 +15,7 @@ SERVER_COLUMNS: Columns[ServerView] = {
     "ROLE": lambda server: _format_role(server),
     "STATE": lambda server: server.state,
     "IN USE": lambda server: server.in_use,
-    "ALLOCATED": lambda server: server.allocated,
+    "ALLOCATED": lambda server: NO_LIMIT if server.uncounted else server.allocated,
     "LEASE": lambda server: _format_lease(server),
     "STARTS": lambda server: server.incarnation,
     "URL": lambda server: server.url,

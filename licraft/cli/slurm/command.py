@@ -33,6 +33,7 @@ from licraft.cli.slurm.slurm_tools import SlurmError, run_slurm_command
 from licraft.errors import LicraftError
 from licraft.schema.events import EventKind
 from licraft.schema.features import FeatureView, ProductView
+from licraft.schema.fields import MAX_COUNT
 from licraft.schema.pool import PoolView
 
 SACCTMGR = "sacctmgr"
@@ -88,7 +89,9 @@ def compute_desired_resources(
             max(0, seats.entitled - seats.retired),
             seats.in_use + seats.commuters - (seats.leveled or 0),
         )
-        parts[seats.feature].append(own)
+        # Slurm needs a count, so give it the most that one booking may ask for.
+        listed = own._replace(seats=max(MAX_COUNT, own.in_use)) if seats.uncounted else own
+        parts[seats.feature].append(listed)
         for product in seats.products or ():
             parts[product.name].append(_compute_product_resource(product, own))
         down = [name for name in down_servers & seats.servers.keys() if seats.servers[name].in_use]

@@ -19,6 +19,7 @@ from licraft.cli.common.output import (
     sanitize_for_terminal,
 )
 from licraft.cli.common.pool_summary import (
+    NO_LIMIT,
     collect_alerts,
     count_blocked_requests,
     count_needed_seats,
@@ -26,6 +27,7 @@ from licraft.cli.common.pool_summary import (
     count_used_seats,
     count_waiting_requests,
     format_pool_summary,
+    format_use,
 )
 from licraft.cli.common.queue_messages import format_queue_position, format_wait_reason
 from licraft.cli.features import PRODUCT_COLUMNS
@@ -150,10 +152,7 @@ def _summarize_feature(name: str, observed: ObservedPool) -> str:
     )
     status = "" if found.status == "valid" else f", {found.status}"
     idle = f", {count_reserved_seats(found)} reserved" if count_reserved_seats(found) else ""
-    return (
-        f"{name}: {count_used_seats(found)} of {format_seats(found.deployed)} in "
-        f"use{idle}{waits}{status}"
-    )
+    return f"{name}: {format_use([found])}{idle}{waits}{status}"
 
 
 def _render_feature_table(
@@ -165,8 +164,8 @@ def _render_feature_table(
         "": _render_usage_bar,
         "IN USE": count_used_seats,
         "RESERVED": lambda feature: count_reserved_seats(feature) or None,
-        "SEATS": lambda feature: feature.deployed,
-        "FREE": count_free_seats,
+        "SEATS": lambda feature: "uncounted" if feature.uncounted else feature.deployed,
+        "FREE": lambda feature: NO_LIMIT if feature.uncounted else count_free_seats(feature),
         "NEEDED": lambda feature: count_needed_seats(feature) or None,
         "QUEUE": lambda feature: count_waiting_requests(feature) or None,
         "DENIED": lambda feature: denied[feature.feature] or None,
@@ -291,6 +290,8 @@ def _render_queue_table(observed: ObservedPool, ui: UiState, columns: int, room:
 
 def _render_usage_bar(feature: FeatureView) -> str:
     """Render the fraction of a feature's seats that are in use as a bar."""
+    if feature.uncounted:
+        return ""
     part = count_used_seats(feature) / feature.deployed if feature.deployed else 0.0
     full = min(_BAR_WIDTH, int(part * _BAR_WIDTH + (0.5 if part < 1 else 0)))
     return "\u2588" * full + "\u2591" * (_BAR_WIDTH - full)

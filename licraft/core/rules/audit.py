@@ -42,6 +42,7 @@ _MAX_WHO = 200
 _MAX_WHERE = 64
 _EPOCH = datetime(1970, 1, 1)
 _UNAUDITED_FIELDS = ("pending", "own_target")
+_SEAT_COUNT_FIELDS = ("deployed", "free", "allocations", "above_target")
 _WRITTEN_AS = {"above_target": "surplus"}
 
 
@@ -132,7 +133,10 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
     if feature is not None:
         seats = state.table.features.get(feature)
         names = [f.name for f in fields(seats) if f.name not in _UNAUDITED_FIELDS] if seats else []
-        return {_WRITTEN_AS.get(name, name): _format_value(getattr(seats, name)) for name in names}
+        values = {name: _format_value(getattr(seats, name)) for name in names}
+        if seats and state.version >= 4 and seats.has_unlimited_seats:
+            values |= dict.fromkeys(_SEAT_COUNT_FIELDS, "uncounted")
+        return {_WRITTEN_AS.get(name, name): value for name, value in values.items()}
     name = getattr(command, "server", None) or getattr(
         getattr(command, "member", None), "name", None
     )
@@ -158,7 +162,7 @@ def _describe_license(state: PoolState) -> dict[str, str]:
     found = {"license": str(installed.sequence), "sha256": installed.sha256[:12]}
     found["codes"] = str(len(installed.codes))
     for feature, seats in state.table.features.items():
-        found[f"entitled {feature}"] = str(seats.entitled)
+        found[f"entitled {feature}"] = "uncounted" if seats.is_unlimited else str(seats.entitled)
     prices = current_prices(installed, state.pool, state.pool_day, state.pool_key)
     for product, codes in prices.items():
         found[f"price {product}"] = " or ".join(f"{p.text} {p.paid_with}" for _, p in codes)

@@ -558,6 +558,13 @@ class AdminChangeHandlers:
                 f"{' or '.join(counted)}: change that feature instead"
             )
             return Problem(409, DenialCode.INVALID_REQUEST, detail)
+        seats = self._context.state.table.features.get(feature)
+        if seats is not None and seats.is_unlimited:
+            detail = (
+                f"{feature} is uncounted, so it has no seats to distribute, retire or borrow: "
+                "use a `limit` rule in the policy to restrict its use"
+            )
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         outcome = await self.commit(command)
         if isinstance(outcome, Problem):
             return outcome
@@ -580,10 +587,10 @@ class AdminChangeHandlers:
         if outcome.code == DenialCode.EXCEEDS_ENTITLEMENT:
             detail = (
                 f"{feature}: {exceeds(seats, outcome.count)}:"
-                f" {seats.entitled} seats are licensed, {seats.deployed} in service"
+                f" {seats.entitled} seats are licensed, {seats.shown_in_service} in service"
             )
             return Problem(
-                409, outcome.code, detail, entitled=seats.entitled, deployed=seats.deployed
+                409, outcome.code, detail, entitled=seats.entitled, deployed=seats.shown_in_service
             )
         detail = f"{feature}: the floor would be above the cap"
         return Problem(409, DenialCode.INVALID_REQUEST, detail, field="floor")

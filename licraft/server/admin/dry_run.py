@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from difflib import get_close_matches
 from itertools import chain, islice
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.core.allocation_table import FeatureSeats
@@ -19,7 +20,7 @@ from licraft.core.state import ServerStatus
 from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import AuthorizationList, CheckoutRequest, ClientInfo, FeatureCount
 from licraft.schema.fields import MAX_COUNT
-from licraft.schema.problems import PRODUCT_CAP, Problem
+from licraft.schema.problems import PRODUCT_CAP, SEATS_MOVING, Problem
 from licraft.server.admin.largest_holders import LargestHolders
 from licraft.server.admin.pool_queue import PoolQueue
 from licraft.server.admin.views import PoolViews
@@ -138,11 +139,14 @@ class CheckoutDryRun:
                 return check
             quote = Quote(request.feature, request.count, asked.count, check.granted, check.unused)
             quote.reason, quote.detail = check.reason, check.summary or check.detail
+            quote.uncounted = check.uncounted
             if isinstance(request, PaidRequest):
                 quote.price = request.price.price.units_for(asked.count) or 0
                 quote.leveled = request.member is not None
                 quote.unused = await self._count_obtainable_units(request, client)
                 check.unused = self._count_affordable_seats(request, client, quote.unused)
+                if self._is_unlimited(request.feature):
+                    quote.unused, quote.uncounted = min(quote.unused, MAX_COUNT), True
                 if check.cause != PRODUCT_CAP:
                     check.paid = FeatureCount(request.feature, request.count)
             checks.append(check)
@@ -155,6 +159,10 @@ class CheckoutDryRun:
         return replace(
             chosen, feature=asked.feature, count=asked.count, unused=unused, alternatives=quotes
         )
+
+    def _is_unlimited(self, feature: str) -> bool:
+        seats = self._context.state.table.features.get(feature)
+        return seats is not None and seats.is_unlimited
 
     async def _count_obtainable_units(self, request: PaidRequest, client: ClientInfo) -> int:
         """Return the most units that one checkout could get now, if no quota applied."""
@@ -207,6 +215,8 @@ class CheckoutDryRun:
         state = self._context.state
         seats = state.table.features.get(feature, seats)
         unused = self._max_grantable_seats(waiter, request, seats, others)
+        # Of an uncounted feature, report the most that a checkout can ask for.
+        unused = min(unused, max(count, MAX_COUNT)) if seats.is_unlimited else unused
         if demand is not None:
             unused = self._rights.max_claimable_seats(
                 request, demand, min(unused, count - 1) if is_blocked else unused
@@ -229,17 +239,19 @@ class CheckoutDryRun:
                 waiting,
                 in_use=in_use,
                 in_service=seats.deployed,
+                uncounted=(seats.is_unlimited and unused >= MAX_COUNT) or UNSET,
             )
         denied = refusal or self._answers.build_denial(
             DenialCode.NO_SEATS, seats, count, in_use, waiting
         )
         held_back = await self._queue.list_blocked_request_keys(feature)
-        left, competing = seats.deployed - in_use, max(0, waiting - len(held_back))
+        left, competing = seats.shown_in_service - in_use, max(0, waiting - len(held_back))
         free = max(0, left - seats.commuters + seats.leveled)
-        if refusal is None and free < count and isinstance(request, PaidRequest):
+        is_explained = refusal is not None or denied.cause == SEATS_MOVING
+        if not is_explained and free < count and isinstance(request, PaidRequest):
             denied.detail = denied.summary = describe_shortage(request, seats, free)
         elif (
-            refusal is None
+            not is_explained
             and left >= count
             and (kept := self._explain_unavailable_seats(seats, left, competing))
         ):
@@ -254,7 +266,7 @@ class CheckoutDryRun:
         check = _denied_result(request, denied)
         check.unused, check.waiting = unused, waiting
         if refusal is None:
-            check.in_use, check.in_service = in_use, seats.deployed
+            check.in_use, check.in_service = in_use, seats.shown_in_service
         own_turn, _, _ = self._standings.queue_order(waiter, request)
         check.place = await self._queue.get_queue_position(feature, own_turn)
         check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
@@ -300,7 +312,9 @@ class CheckoutDryRun:
         in_use = seats.leveled + sum(
             self._grants.in_use(name).get(feature, 0) for name in self._context.state.servers
         )
-        check = Check(feature, count, True, count, 0, in_use=in_use, in_service=seats.deployed)
+        check = Check(
+            feature, count, True, count, 0, in_use=in_use, in_service=seats.shown_in_service
+        )
         if way.checkout is not None:
             check.reuses = "shared" if way.kind is GrantKind.SHARE else "lingering"
         return check

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from licraft.core.license import CodeStatus, LicenseCode
@@ -78,13 +79,16 @@ class ProductViews:
         state, terms, prices = self._context.state, self._licenses.terms, self.list_prices(product)
         code, status = terms.price_statuses[product]
         in_use, most, more = sum(each.in_use for each in prices), 0, 0
+        is_unlimited = False
         for licensed, view in zip(terms.licensed_prices(product), prices, strict=False):
             price, seats = licensed.price, state.table.features.get(view.paid_with)
             if status is not CodeStatus.VALID or _outlasts(licensed.code, code):
                 code, status = licensed.code, CodeStatus.VALID
             if seats is not None:
                 used = sum(self._grants.in_use(n).get(seats.feature, 0) for n in state.servers)
-                unused, cap = seats.deployed - seats.commuters - used, price.cap or MAX_COUNT
+                unused = seats.shown_in_service - seats.commuters - used
+                cap = price.cap or MAX_COUNT
+                is_unlimited |= seats.is_unlimited and price.cap is None
                 most = max(most, min(cap, _count_seats_for(price, seats.entitled)))
                 more = max(more, min(cap - view.in_use, _count_seats_for(price, max(0, unused))))
         is_valid = status is CodeStatus.VALID
@@ -106,6 +110,7 @@ class ProductViews:
             index=state.index,
             expires_in_days=(code.expires - state.pool_day).days if code.expires else None,
             warning=None if is_valid else explain_code_status(status, code.starts, code.expires),
+            uncounted=is_unlimited or UNSET,
             prices=prices,
         )
 

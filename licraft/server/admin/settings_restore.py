@@ -89,12 +89,12 @@ class SettingsRestorer:
         products = {code.feature for code in state.license.codes if code.price}
         steps = list(_diff_pool_settings(own, saved, licensed | products))
         for name, seats in saved.table.features.items():
-            if name in licensed:
+            is_uncounted = name in licensed and state.table.features[name].is_unlimited
+            if name in licensed and not is_uncounted:
                 steps += _diff_feature_settings(own.table.features[name], seats, state)
             elif seats.target or seats.limits or seats.retired:
-                steps.append(
-                    _SettingDiff(f"the settings of {name}: the feature is not licensed", None)
-                )
+                why = "uncounted" if is_uncounted else "not licensed"
+                steps.append(_SettingDiff(f"the settings of {name}: the feature is {why}", None))
         return steps
 
 

@@ -135,7 +135,7 @@ class UsageHistory:
             offline = seats.commuters - self._kept.idle_booked_seats(name)
             step = [
                 used[name] + offline,
-                seats.deployed,
+                0 if seats.is_unlimited else seats.shown_in_service,
                 self._count_seats_waited_for(seats),
                 denied[name],
             ]
@@ -151,7 +151,7 @@ class UsageHistory:
                         seats.entitled if seats.overdraft else None,
                         offline - seats.leveled,
                         [name in some for some in shortages[-len(day.denied) :]]
-                        if name in counted
+                        if name in counted and not seats.is_unlimited
                         else None,
                     )
             if number % _BATCH_SIZE == 0:

@@ -285,7 +285,7 @@ class UsageReportService:
             context.name,
             str(self._directory),
             now_s,
-            {seats.feature: seats.deployed for seats in features},
+            {seats.feature: seats.shown_in_service for seats in features},
             {seats.feature: seats.entitled for seats in features},
             listed if isinstance(listed, AuthorizationList) else None,
             self._offline().seats,

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from licraft import __version__
 from licraft.core.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.license import CodeStatus, license_code_statuses
+from licraft.core.license import UNCOUNTED_SEATS, CodeStatus, license_code_statuses
 from licraft.core.license_terms import parse_terms
 from licraft.core.server_priority_list import priority_list
 from licraft.core.state import PoolState, ServerState
@@ -41,7 +41,11 @@ from licraft.schema.public_client_ids import public_client_info
 from licraft.schema.servers import Readiness, ServerView
 from licraft.server.admin.product_views import ProductViews
 from licraft.server.admin.withheld_seats import IdleReservedSeatCounter
-from licraft.server.checkout.responses import ResponseBuilder, explain_license_status
+from licraft.server.checkout.responses import (
+    UNCOUNTED_HAS_ENDED,
+    ResponseBuilder,
+    explain_license_status,
+)
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
@@ -119,6 +123,8 @@ class PoolViews:
         in_touch = status.leader == status.server or status.leader in status.connected
         leader = status.leader if in_touch else None
         features = state.table.features.values()
+        unlimited = [seats for seats in features if seats.has_unlimited_seats]
+        counted = [s for s in features if not s.has_unlimited_seats] if unlimited else features
         servers = [
             ServerView(
                 name=server.name,
@@ -130,12 +136,14 @@ class PoolViews:
                 if server.name == self._context.name
                 else None,
                 in_use=sum(self._grants.in_use(server.name).values()),
-                allocated=sum(seats.allocations.get(server.name, 0) for seats in features),
+                allocated=sum(seats.allocations.get(server.name, 0) for seats in counted)
+                + self._count_unlimited_seats_held(server, unlimited),
                 peer=server.peer,
                 heard=server.name == self._context.name or server.name in status.connected,
                 healthy=server.is_healthy,
                 generation=server.generation,
                 witness=server.witness,
+                uncounted=not server.drained and any(seats.is_unlimited for seats in unlimited),
             )
             for server in state.servers.values()
         ]
@@ -173,6 +181,17 @@ class PoolViews:
                 for each in state.instances
             ],
             public_url=self._context.reloadable.public_url,
+        )
+
+    def _count_unlimited_seats_held(self, server: ServerState, features: list[FeatureSeats]) -> int:
+        """Return the seats of uncounted features that a server's clients hold.
+
+        Reported use may be out of date, so a drained server is empty only when it has no seats.
+        """
+        used, least = self._grants.in_use(server.name) if features else {}, int(server.drained)
+        return sum(
+            min(seats.allocations.get(server.name, 0), max(used.get(seats.feature, 0), least))
+            for seats in features
         )
 
     # -- seats -----------------------------------------------------------------------------
@@ -249,11 +268,13 @@ class PoolViews:
         )
         used = sum(view.in_use for view in servers.values())
         products = self.products.list_products(seats.feature)
+        deployed = seats.free + seats.commuters + sum(view.allocated for view in servers.values())
+        over = max(0, deployed - seats.desired_seats_in_service)
         return FeatureView(
             feature=seats.feature,
             version=seats.version,
             entitled=seats.entitled,
-            deployed=seats.deployed,
+            deployed=deployed,
             free=seats.free,
             in_use=used + seats.leveled,
             commuters=seats.commuters,
@@ -272,8 +293,8 @@ class PoolViews:
                 cap=limits.cap,
             ),
             servers=servers,
-            over=seats.excess_seats,
-            to_give=sum(seats.above_target.values()),
+            over=over,
+            to_give=sum(view.to_give for view in servers.values()),
             missing=sum(
                 max(0, (view.target or 0) - view.allocated + view.retiring)
                 for view in servers.values()
@@ -291,6 +312,7 @@ class PoolViews:
             wanted=wanted_seats(counts),
             versions=self._build_version_views(seats, used),
             by_options=self._build_option_views(seats.feature),
+            uncounted=seats.is_unlimited or UNSET,
             leveled=seats.leveled if products else UNSET,
             products=products or UNSET,
             prices=self.products.list_prices(seats.feature) or UNSET,
@@ -304,9 +326,10 @@ class PoolViews:
         views: dict[str, OptionSeatsView] = {}
         for group in terms.groups(feature).values():
             options = [f"{name}={text}" for name, text in group.code.program_options.items()]
-            views.setdefault(
-                group.terms.options, OptionSeatsView(options, 0, 0)
-            ).seats += group.seats
+            found = views.setdefault(group.terms.options, OptionSeatsView(options, 0, 0))
+            found.seats += group.seats
+            if found.seats >= UNCOUNTED_SEATS:
+                found.seats, found.uncounted = UNCOUNTED_SEATS, True
         for key, count in state.rights.terms.get(feature, {}).items():
             if (view := views.get(parse_terms(key).options)) is not None:
                 view.in_use += count
@@ -316,7 +339,7 @@ class PoolViews:
         """List a feature's licensed versions and their free seats, if it has several."""
         versions = seats.versions if seats.status is CodeStatus.VALID else ()
         found = []
-        free = max(0, seats.deployed - seats.commuters - in_use)
+        free = max(0, seats.shown_in_service - seats.commuters - in_use)
         for place, (version, count) in enumerate(versions if len(versions) > 1 else ()):
             there = sum(number for _, number in versions[place:])
             used = (
@@ -325,17 +348,23 @@ class PoolViews:
                 else 0
             )
             free = max(0, min(free, there - used))
-            found.append(VersionView(version or None, count, free))
+            is_uncounted = seats.is_unlimited and there >= UNCOUNTED_SEATS
+            found.append(VersionView(version or None, count, free, is_uncounted or UNSET))
         return found
 
     def _describe_license_problem(self, seats: FeatureSeats) -> str | None:
         """Describe a current or upcoming problem with a feature's license, or return None."""
         if seats.status is not CodeStatus.VALID:
             return explain_license_status(seats)
+        if seats.is_ending_unlimited:
+            return UNCOUNTED_HAS_ENDED
         if seats.excess_seats:
             return f"over by {seats.excess_seats}: the excess is retired as seats are checked in"
         soon = self._keeper.expiry.upcoming_expiry(seats.feature)
-        return f"{soon.seats} seats expire at the end of {soon.day} (UTC)" if soon else None
+        if soon is None:
+            return None
+        what = "uncounted license expires" if soon.is_uncounted else f"{soon.seats} seats expire"
+        return f"{what} at the end of {soon.day} (UTC)"
 
     def _list_open_borrows(self, seats: FeatureSeats) -> list[OpenBorrow]:
         """List the servers' unfinished requests to borrow seats of a feature, oldest first."""
@@ -462,12 +491,13 @@ class PoolViews:
 def _build_allocation_view(seats: FeatureSeats, server: ServerState, in_use: int) -> AllocationView:
     name = server.name
     limits = seats.borrowing_limits_at(name)
+    allocated, target = seats.allocations.get(name, 0), None if seats.is_unlimited else seats.target
     return AllocationView(
-        allocated=seats.allocations.get(name, 0),
+        allocated=min(allocated, in_use) if seats.is_ending_unlimited else allocated,
         in_use=in_use,
-        target=seats.target.get(name, 0) if seats.target is not None else None,
+        target=target.get(name, 0) if target is not None else None,
         threshold=seats.borrowing_threshold_at(name, server.threshold),
-        to_give=seats.above_target.get(name, 0),
+        to_give=0 if seats.has_unlimited_seats else seats.above_target.get(name, 0),
         retiring=seats.retiring.get(name, 0),
         borrowing=seats.is_borrowing_enabled(name),
         floor=limits.floor,

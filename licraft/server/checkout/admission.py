@@ -366,7 +366,7 @@ class AdmissionController:
         denial = self._responses.build_denial(
             code, seats, request.count, used + seats.leveled, waiting
         )
-        if code is DenialCode.NO_SEATS and isinstance(request, PaidRequest):
+        if code is DenialCode.NO_SEATS and isinstance(request, PaidRequest) and not denial.cause:
             self._describe_missing_units(denial, request, seats)
         return denial
 

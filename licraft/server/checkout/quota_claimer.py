@@ -31,6 +31,7 @@ from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialC
 from licraft.core.commands import Command, EndRights, NoteRights, TakeRight
 from licraft.core.events import CheckoutMoved
 from licraft.core.ledger import LedgerCheckout
+from licraft.core.license import UNCOUNTED_SEATS
 from licraft.core.license_terms import choose_terms
 from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
 from licraft.core.prices import Product, ProductClaim, ProductDemand, requested_feature
@@ -538,7 +539,7 @@ class QuotaClaimer:
             counted = sum(rights.counts.get(key, 0) for key, _ in demand.reserved)
             in_use = min(in_service, counted)
             free = in_service - in_use
-            if free < request.count:
+            if free < request.count or seats.has_unlimited_seats:
                 waiting = len(self._grants.queue(request.feature).waiters)
                 return self._responses.build_denial(
                     DenialCode.NO_SEATS, seats, request.count, in_use, waiting
@@ -608,7 +609,7 @@ class QuotaClaimer:
         detail = (
             f"{asked}, {proved} of the {provable.seats} seats that this application trusts are "
             "in use: its vendor bound them to this pool's key, but not the other "
-            f"{provable.other_seats}"
+            f"{'seats' if provable.other_seats >= UNCOUNTED_SEATS else provable.other_seats}"
         )
         return build_feature_denial(
             409,

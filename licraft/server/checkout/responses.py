@@ -13,7 +13,7 @@ import msgspec
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.ledger import LedgerCheckout
-from licraft.core.license import CodeStatus
+from licraft.core.license import UNCOUNTED_SEATS, CodeStatus
 from licraft.core.license_expiry import UpcomingExpiry
 from licraft.core.license_terms import parse_terms
 from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
@@ -23,7 +23,7 @@ from licraft.core.server_priority_list import priority_list, priority_list_versi
 from licraft.core.state import PoolState
 from licraft.replication.engine import EngineStatus
 from licraft.schema.checkouts import Authorization, FeatureCount, HeartbeatAnswer, HeartbeatResult
-from licraft.schema.problems import Problem
+from licraft.schema.problems import SEATS_MOVING, Problem
 from licraft.schema.servers import ServerEntry, ServerList
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.consensus.server_lease import ServerLease
@@ -31,6 +31,10 @@ from licraft.server.license.code_selection import has_options
 from licraft.server.license.manager import LicenseManager
 from licraft.util.clock import format_timestamp
 
+UNCOUNTED_HAS_ENDED = (
+    "its uncounted license has ended, and seats are granted again when all servers have reported "
+    "their use"
+)
 _VALID: Final = CodeStatus.VALID
 """Cached because looking up an enum member is slow, and every checkout needs this one."""
 
@@ -182,6 +186,17 @@ class ResponseBuilder:
         self, code: DenialCode, seats: FeatureSeats, count: int, in_use: int, waiting: int
     ) -> Problem:
         """Build the denial of a request for `count` seats while `in_use` are used pool-wide."""
+        if code is DenialCode.NO_SEATS and seats.has_unlimited_seats:
+            return build_feature_denial(
+                409,
+                code,
+                seats.feature,
+                _explain_unlimited_shortage(seats),
+                cause=SEATS_MOVING,
+                in_use=in_use,
+                deployed=seats.shown_in_service,
+                waiting=waiting,
+            )
         if code is DenialCode.NO_SEATS:
             bound = (
                 explain_borrowing_limit(seats, self._server, count)
@@ -237,8 +252,11 @@ class ResponseBuilder:
                 there, f"all {there} seats"
             )
             detail = f"{all_seats} for {which} {'is' if there < 2 else 'are'} in use"
-        if free := max(0, seats.deployed - in_use_of_all):
-            older = seats.versions[place - 1][0]
+        older = seats.versions[place - 1][0]
+        if seats.is_unlimited:
+            uncounted = (version for version, count in seats.versions if count == UNCOUNTED_SEATS)
+            detail += f"; there is no limit up to {[older, *uncounted][-1]}"
+        elif free := max(0, seats.shown_in_service - in_use_of_all):
             detail += f"; {free} seat{'s' if free > 1 else ''} up to {older}"
             detail += f" {'are' if free > 1 else 'is'} free"
         return build_feature_denial(
@@ -288,6 +306,13 @@ class ResponseBuilder:
         else:
             return None
         return Problem(403, DenialCode.NOT_LICENSED, detail)
+
+
+def _explain_unlimited_shortage(seats: FeatureSeats) -> str:
+    """Explain why no seat is available of a feature that is uncounted, or was until just now."""
+    if seats.is_ending_unlimited:
+        return UNCOUNTED_HAS_ENDED
+    return "it is uncounted, but this server could not borrow seats in time: try again"
 
 
 def explain_borrowing_limit(seats: FeatureSeats, server: str, count: int) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from licraft.alerts.alerts import make_alert, multi_feature_alert_params
 from licraft.core.allocation_table import FeatureSeats
-from licraft.core.license import CodeStatus
+from licraft.core.license import UNCOUNTED_SEATS, CodeStatus
 from licraft.core.state import PoolState
 from licraft.schema.pool import Concern
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -63,7 +63,7 @@ def unverifiable_seat_alerts(prover: ProofSigner) -> Iterator[Concern]:
     """
     for feature, seats, unbound in prover.partly_provable_features():
         bound = sum(seats.values())
-        if unbound:
+        if unbound and bound < UNCOUNTED_SEATS:
             text = (
                 f"{feature}: only {bound} {'seat is' if bound == 1 else 'seats are'} bound to "
                 "this pool's key, and applications that verify the vendor key cannot use the "
@@ -74,7 +74,10 @@ def unverifiable_seat_alerts(prover: ProofSigner) -> Iterator[Concern]:
                 "seats_unbound", text, feature, bound=bound, codes=format_truncated_list(unbound)
             )
         if len(seats) > 1:
-            keys = ", ".join(f"{count} by {key or 'another'}" for key, count in seats.items())
+            keys = ", ".join(
+                f"{'uncounted' if count >= UNCOUNTED_SEATS else count} by {key or 'another'}"
+                for key, count in seats.items()
+            )
             text = (
                 f"{feature}: licensed by several vendor keys ({keys}); an application that "
                 "verifies the vendor key can use only the seats licensed by its own key"
@@ -87,7 +90,8 @@ def excess_seat_alerts(state: PoolState) -> Iterator[Concern]:
 
     The excess may be in the pool as a whole or on a single server.
     """
-    table = state.table.features.values()
+    # What is left of an uncounted license is unused, and the feature's warning explains it.
+    table = [seats for seats in state.table.features.values() if not seats.has_unlimited_seats]
     rows = [(seats.feature, "", seats.excess_seats) for seats in table if seats.excess_seats]
     rows += [(seats.feature, *excess) for seats in table for excess in seats.retiring.items()]
     if rows:

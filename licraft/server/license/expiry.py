@@ -17,7 +17,7 @@ from itertools import groupby
 
 import msgspec
 
-from licraft.alerts.alerts import MAX_LISTED, make_alert, multi_feature_alert_params
+from licraft.alerts.alerts import MAX_LISTED, Value, make_alert, multi_feature_alert_params
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import CodeStatus, LicenseCode
@@ -179,16 +179,15 @@ class ExpiryMonitor:
         found = []
         for day, group in groupby(by_day, lambda e: e.day):
             rows = list(group)
-            names = [
-                f"{e.feature} ({f'{e.seats} seats' if e.seats else 'price code'})" for e in rows
-            ]
+            names = [f"{e.feature} ({_describe_expiring_seats(e)})" for e in rows]
             days, features = rows[0].days, [e.feature for e in rows]
             when = "today" if days == 0 else "tomorrow" if days == 1 else f"in {days} days"
             text = (
                 f"{format_truncated_list(names)}: expires on {day}, {when}, at the end of the day "
                 f"(UTC){self._describe_affected_products(features)}"
             )
-            params = multi_feature_alert_params(features, seats=[e.seats for e in rows])
+            seats: list[Value] = ["uncounted" if e.is_uncounted else e.seats for e in rows]
+            params = multi_feature_alert_params(features, seats=seats)
             params |= {"day": str(day), "days": days}
             found.append(make_alert("license_expiry", text, features[0], **params))
         return found
@@ -207,6 +206,12 @@ class ExpiryMonitor:
             params = multi_feature_alert_params(features) | {"day": str(day), "grace_until": until}
             found.append(make_alert("license_expiry", text, features[0], expired=1, **params))
         return found
+
+
+def _describe_expiring_seats(soon: UpcomingExpiry) -> str:
+    if soon.is_uncounted:
+        return "uncounted"
+    return f"{soon.seats} seats" if soon.seats else "price code"
 
 
 async def _await_and_insert_lost_results(

@@ -31,7 +31,7 @@ from licraft.errors import LicenseError, NotExecuted, ProposalError, TextError
 from licraft.licensing.codes import LIMITS_SINCE, describe_code, read_code
 from licraft.licensing.keys import VendorPublicKey
 from licraft.licensing.license_file import (
-    explain_seat_setting_on_price,
+    explain_refused_seat_setting,
     parse_license_file,
     read_license_file,
 )
@@ -203,9 +203,9 @@ class LicenseManager:
             distribution=distribution,
             threshold=threshold,
         )
-        if code.price and (distribution or threshold):
+        if (code.price or code.is_uncounted) and (distribution or threshold):
             setting = "distribution" if distribution else "borrowing threshold"
-            raise LicenseError(explain_seat_setting_on_price(code, setting))
+            raise LicenseError(explain_refused_seat_setting(code, setting))
         return await self._update_installed_file(
             lambda pools: self._add_license_code_if_new(pools, code)
         )

@@ -115,7 +115,7 @@ def _describe_fewer_named_users(state: PoolState, new: LicenseFile, what: str) -
 
     def schedule_users(file: LicenseFile) -> dict[str, SeatSchedule]:
         codes = tuple(
-            replace(code, count=code.named_users or UNCOUNTED_SEATS)
+            replace(code, count=code.named_users or UNCOUNTED_SEATS, is_uncounted=False)
             for code in file.codes
             if code.feature in named
         )

@@ -8,7 +8,7 @@ from datetime import date
 from math import inf
 from typing import Any
 
-from licraft.core.license import CodeStatus, LicenseCode, license_code_statuses
+from licraft.core.license import CodeStatus, LicenseCode, add_code_seats, license_code_statuses
 from licraft.core.license_terms import SeatTerms, parse_terms, terms_of_code
 from licraft.core.prices import Product
 from licraft.core.product_version import count_too_old_versions, version_coverage_sort_key
@@ -60,7 +60,7 @@ def group_codes(codes: Iterable[LicenseCode]) -> dict[str, CodeGroup]:
     for code in codes:
         terms = terms_of_code(code)
         before = groups[terms.key].seats if terms.key in groups else 0
-        seats, signature = before + code.count + code.overdraft, code.code.rpartition(".")[2]
+        seats, signature = add_code_seats(before, code), code.code.rpartition(".")[2]
         groups[terms.key] = CodeGroup(terms.key, terms, seats, code, signature)
 
     def rank(group: CodeGroup) -> tuple[object, ...]:
