@@ -4,7 +4,8 @@ A backup contains each feature's settings and the seats held for offline use and
 offline machine may still be using its seats after all servers are lost, so a restored pool must not
 grant them again. The license file and the policy are stored separately, and a restore installs them
 like any new license or policy. The members of LDAP groups are included, so that a restore does not
-depend on the directory. `core.backup_parts` splits a large backup into parts.
+depend on the directory, and so are the named users. `core.backup_parts` splits a large backup into
+parts.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from dataclasses import replace
 
 from licraft.core.allocation_table import AllocationTable, FeatureSeats
 from licraft.core.ldap_groups import LdapState
+from licraft.core.named_users import NamedUserList
 from licraft.core.pool_held_seats import (
     MAX_POOL_HELD,
     Booking,
@@ -66,6 +68,11 @@ def extract_backup(state: PoolState) -> PoolState:
         mail_to=state.mail_to,
         old_ca_expires=state.old_ca_expires,
         ldap=LdapState(dict(state.ldap.groups), 0, state.ldap.synced_s, state.ldap.interval_s),
+        named_users={
+            feature: NamedUserList(users=dict(names.users))
+            for feature, names in state.named_users.items()
+            if names.users
+        },
         rights=rights,
         kept=kept,
         bookings={

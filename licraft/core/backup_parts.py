@@ -2,18 +2,21 @@
 
 The state of a very large pool has tens of megabytes. That is too much for one Raft command, and
 encoding it in one JSON call would stall the server. Each *part* is a `PoolState` with only some of
-the features, contacts, LDAP groups, pool-held seats or bookings. The *head* has everything else.
+the features, contacts, LDAP groups, named users, pool-held seats or bookings. The *head* has
+everything else.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 from licraft.core.allocation_table import AllocationTable
 from licraft.core.codec import CodecError, decode_state, encode_state
 from licraft.core.ldap_groups import LdapState
+from licraft.core.named_users import NamedUser, NamedUserList, add_named_users
 from licraft.core.pool_held_seats import PoolHeldSeats
 from licraft.core.quota import QuotaState
 from licraft.core.state import PoolState
@@ -41,6 +44,9 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
         rights = {id: saved.rights.held[id] for id in kept if id in saved.rights.held}
         return replace(empty, kept=kept, rights=QuotaState(held=rights))
 
+    def with_named_users(feature: str, users: dict[str, NamedUser]) -> PoolState:
+        return replace(empty, named_users={feature: NamedUserList(users=users)})
+
     def cut(
         items: Mapping[str, T], make: Callable[[dict[str, T]], PoolState], step: int = _PART_ITEMS
     ) -> Iterator[tuple[PoolState, bytes]]:
@@ -57,12 +63,17 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
     head = replace(
         saved, table=AllocationTable(), contacts={}, kept={}, rights=QuotaState(), bookings={}
     )
-    head.ldap = replace(saved.ldap, groups={})
+    head.ldap, head.named_users = replace(saved.ldap, groups={}), {}
     return [
         (head, encode_state(head)),
         *cut(saved.table.features, lambda some: replace(empty, table=AllocationTable(some))),
         *cut(saved.contacts, lambda some: replace(empty, contacts=some)),
         *cut(saved.ldap.groups, lambda some: replace(empty, ldap=LdapState(some))),
+        *(
+            part
+            for feature, names in saved.named_users.items()
+            for part in cut(names.users, partial(with_named_users, feature))
+        ),
         *cut(saved.kept, with_kept),
         *cut(saved.bookings, lambda some: replace(empty, bookings=some)),
     ]
@@ -86,6 +97,7 @@ def decode_backup(text: str) -> PoolState:
         saved.table.features |= part.table.features
         saved.contacts |= part.contacts
         saved.ldap.groups |= part.ldap.groups
+        add_named_users(saved.named_users, part.named_users)
         saved.kept |= part.kept
         saved.bookings |= part.bookings
         for id, right in part.rights.held.items():

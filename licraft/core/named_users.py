@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from licraft.util.user_host_matching import normalize_user
-
 MAX_NAMED_USERS = 10_000
 """The most places that one feature can have."""
 MAX_NAME_CHARS = 256
@@ -63,9 +61,16 @@ class NamedUserList:
         return len(self.users) < self.limit
 
 
+def add_named_users(lists: dict[str, NamedUserList], more: dict[str, NamedUserList]) -> None:
+    """Add the users from one part of a backup to the lists from the earlier parts."""
+    for feature, names in more.items():
+        lists.setdefault(feature, NamedUserList()).users |= names.users
+
+
 def user_key(user: str) -> str:
     """Return the name under which a user is listed: in lowercase, and without a domain."""
-    return normalize_user(user.strip()).strip()
+    name = user.strip().lower()
+    return name.rpartition("\\")[2].partition("@")[0].strip() or name
 
 
 def is_valid_user_key(key: str) -> bool:

@@ -11,6 +11,8 @@ SEATS_MOVING = "seats_moving"
 """The `cause` of a `no_seats` denial for a feature that is uncounted, or was until just now."""
 PRODUCT_CAP = "cap"
 """The `cause` if a product has no seats left, so that more units would not help."""
+NAMED_USERS = "named_users"
+"""The `cause` if the user has no place among the named users of a feature."""
 RELAY_FAILED = "relay_failed"
 """The `cause` if a request for a particular server got no response from it, and changed nothing."""
 

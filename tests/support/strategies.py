@@ -79,6 +79,7 @@ from licraft.core.commands import (
     TakeRight,
 )
 from licraft.core.license import LicenseCode, LicenseFile
+from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser
 from licraft.core.policy import PolicyFile
 from licraft.core.state import PoolState
 from licraft.core.state_version import LATEST_STATE_VERSION
@@ -233,6 +234,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     **{kind: st.builds(kind) for kind in (KeepSeats, ExtendKept, EndKept, PlanBooking)},
     **{kind: st.builds(kind) for kind in (KeepBooking, ChangeBooking, EndBooking)},
     **{kind: st.builds(kind) for kind in (LendBooked, ReturnBooked)},
+    **{kind: st.builds(kind, texts, texts) for kind in (AssignUser, RecordFirstUse, RemoveUser)},
 }
 
 any_command[RemoveAuthorization] = st.builds(RemoveAuthorization, texts, texts)

@@ -23,6 +23,7 @@ from licraft.core.commands import RestorePart, RestorePool, SetOldCa, SetPool
 from licraft.core.events import AllocationsChanged, Event
 from licraft.core.invariants import check_invariants
 from licraft.core.leases import LEASES_PER_TTL
+from licraft.core.named_users import add_named_users, is_valid_user_key
 from licraft.core.pool_held_seats import (
     MAX_POOL_HELD,
     Booking,
@@ -86,6 +87,8 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         # A policy that is installed already keeps its groups.
         groups = state.ldap.groups | saved.ldap.groups
         state.ldap = replace(saved.ldap, groups=groups, revision=state.index)
+        state.named_users = {}
+        _restore_named_users(state, saved)
     if not state.audit.count:
         state.audit = saved.audit
     state.restore_index, state.restore_parts = state.index if parts else 0, parts
@@ -130,9 +133,25 @@ def restore_backup_part(
     if part.ldap.groups:
         state.ldap.groups |= part.ldap.groups
         state.ldap.revision = state.index
+    _restore_named_users(state, part)
     state.restore_parts = command.left
     events += map(AllocationsChanged, changed)
     return DONE
+
+
+def _restore_named_users(state: PoolState, saved: PoolState) -> None:
+    add_named_users(state.named_users, saved.named_users)
+    if saved.named_users:
+        state.named_users_due_s = 1  # The next tick of the pool clock finds the removed users.
+
+
+def _are_valid_named_users(saved: PoolState) -> bool:
+    return all(
+        is_valid_user_key(name) and 0 <= time_s <= MAX_TIMESTAMP_S
+        for names in saved.named_users.values()
+        for name, user in names.users.items()
+        for time_s in (user.assigned_s, user.first_used_s, user.reassign_at_s, user.free_at_s)
+    )
 
 
 def is_restorable(saved: PoolState, version: int = LATEST_STATE_VERSION) -> bool:
@@ -142,6 +161,7 @@ def is_restorable(saved: PoolState, version: int = LATEST_STATE_VERSION) -> bool
         not check_invariants(saved)
         and all(0 <= time_s <= MAX_TIMESTAMP_S for time_s in times)
         and are_pool_held_seats_consistent(saved)
+        and _are_valid_named_users(saved)
         and 0 <= saved.time_s <= MAX_TIMESTAMP_S
         and _are_valid_feature_settings(saved.table.features, version)
     )
@@ -168,7 +188,7 @@ def _is_valid_backup_part(state: PoolState, part: PoolState) -> bool:
     Its offline seats and bookings must not exist yet, and the features and seats that they refer to
     must exist.
     """
-    if len(state.kept) + len(part.kept) > MAX_POOL_HELD:
+    if len(state.kept) + len(part.kept) > MAX_POOL_HELD or not _are_valid_named_users(part):
         return False
     for id, kept in part.kept.items():
         known = kept.feature in state.table.features or kept.feature in part.table.features

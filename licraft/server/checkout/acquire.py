@@ -15,6 +15,7 @@ from msgspec import UNSET, structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
+from licraft.core.named_user_commands import RecordFirstUse
 from licraft.core.pool_held_seats import is_step_checkout
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.problems import Problem
@@ -328,6 +329,13 @@ class SeatAcquirer:
         for request, plan in sorted(plans, key=lambda each: each[1].kind is GrantKind.TRY_OFFERS):
             if (done := await self._commit_prerequisites(attempt, request, plan)) is not True:
                 return (request, done) if isinstance(done, Problem) else None
+        # Named users come last, so that a request that is denied takes no place.
+        for request, plan in plans:
+            if plan.new_user:
+                use = RecordFirstUse(request.feature, plan.new_user)
+                effect = await self._claimer.await_effect(self._context.proposer.submit(use))
+                if effect is not CommandEffect.DONE:
+                    return (request, effect) if isinstance(effect, Problem) else None
         return self._grant_all_features(attempt)
 
     # -- waiting ----------------------------------------------------------------------------
@@ -639,7 +647,7 @@ def _superseded(attempt: AcquireAttempt) -> DeniedRequest:
 
 def _is_ready_to_grant(attempt: AcquireAttempt, plan: GrantPlan) -> bool:
     """Return whether a request needs no further commit or RPC."""
-    needs_commit = plan.demand is not None or plan.kind is GrantKind.BOOKED
+    needs_commit = plan.demand is not None or plan.kind is GrantKind.BOOKED or plan.new_user
     needs_others = bool(plan.offers) and plan.kind is GrantKind.TRY_OFFERS
     needs_offer = bool(plan.share_group) and plan.share_group not in attempt.offered_groups
     return not (needs_commit or needs_others or needs_offer)

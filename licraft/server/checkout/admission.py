@@ -31,6 +31,7 @@ from licraft.server.checkout.grant_plan import (
     GrantPlan,
 )
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.named_users import restrict_plan
 from licraft.server.checkout.paid_request import (
     PaidRequest,
     original_request,
@@ -100,6 +101,20 @@ class AdmissionController:
         `id` is the checkout ID, if the client sent one. `claim_id` names a quota claim that may
         already be committed for this request.
         """
+        plan = self._plan_grant(request, client, id, options, claim_id)
+        state = self._replicated.state
+        if state.named_users and isinstance(plan, GrantPlan):
+            return restrict_plan(state, request.feature, client.user, plan)
+        return plan
+
+    def _plan_grant(
+        self,
+        request: CheckoutRequest,
+        client: ClientIdentity,
+        id: str,
+        options: AdmissionOptions,
+        claim_id: str,
+    ) -> GrantPlan | Problem:
         state, grants = self._replicated.state, self._grants
         feature, product, asked = request.feature, "", request
         if isinstance(request, PaidRequest):

@@ -228,6 +228,8 @@ class CheckoutHandler:
         That includes a request with limits, if this method can assign it an idle share of them, and
         a leveled one that a share of its group covers.
         """
+        if plan.new_user:
+            return False
         if (demand := plan.share_demand(options)) is not None:
             if self._quota_shares.use_idle(id, request.count, demand):
                 return True

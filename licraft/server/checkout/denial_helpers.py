@@ -6,11 +6,12 @@ from typing import Any
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import CheckoutRequest
-from licraft.schema.problems import PRODUCT_CAP, SEATS_MOVING, Problem
+from licraft.schema.problems import NAMED_USERS, PRODUCT_CAP, SEATS_MOVING, Problem
 
-_REMEDIES_BY_CAUSE: dict[str | None, str] = {
+_REMEDY_BY_CAUSE: dict[str | None, str] = {
     PRODUCT_CAP: "a price code that allows more seats of the product, or waiting for one",
     SEATS_MOVING: "trying again when all servers respond",
+    NAMED_USERS: "a place among the named users (`licraft named-users`)",
 }
 
 
@@ -19,9 +20,9 @@ def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
 
     Return "" if nothing is known.
     """
+    if problem.cause in _REMEDY_BY_CAUSE:
+        return _REMEDY_BY_CAUSE[problem.cause]
     match problem.code:
-        case DenialCode.NO_SEATS if problem.cause in _REMEDIES_BY_CAUSE:
-            return _REMEDIES_BY_CAUSE[problem.cause]
         case DenialCode.NO_SEATS:
             unused = max(0, (problem.deployed or 0) - (problem.in_use or 0))
             if request.count > (problem.deployed or 0):

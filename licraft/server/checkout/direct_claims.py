@@ -107,7 +107,7 @@ class DirectClaims:
                 return None
             request = priced
         plan = self._admit(request, client, id)
-        if plan is None or plan.kind is not GrantKind.TAKE_UNUSED or plan.groups:
+        if plan is None or plan.kind is not GrantKind.TAKE_UNUSED or plan.groups or plan.new_user:
             return None
         details = self._admission.build_token_details(request, None, DEFAULT_OPTIONS)
         queue = self._grants.queue(request.feature)

@@ -35,6 +35,7 @@ from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.grant_plan import AdmissionOptions, GrantKind
 from licraft.server.checkout.heartbeat_forwarding import CheckoutHeartbeat, HeartbeatForwarder
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.named_users import check_named_user, is_first_use
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.sharing import SharedSeatManager
@@ -368,6 +369,9 @@ class FailoverHandler:
 
     async def _reacquire_job_step_seats(self, fields: TokenFields) -> HeartbeatResult:
         """Take seats from the booking again for a job step whose checkout has expired."""
+        who = self._grants.state, fields.feature, fields.client.user
+        if check_named_user(*who) is not None or is_first_use(*who):
+            return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
         taken = await self._steps.reacquire_booked_seats(
             fields.id, fields.feature, fields.count, fields.client, fields.product
         )

@@ -86,6 +86,8 @@ class GrantPlan:
     """
     is_over_quota: bool = False
     """Whether `groups` leaves out lingering seats only because a quota is exceeded right now."""
+    new_user: str = ""
+    """A named user whose first use of the feature must be committed before the grant."""
 
     def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
         """Return `demand` if it is all that sets the request apart from a plain one.
@@ -93,7 +95,7 @@ class GrantPlan:
         Only such a request may use a share of a limit (see `quota_shares`).
         """
         is_plain = options is DEFAULT_OPTIONS and self.checkout is None and not self.groups
-        return self.demand if is_plain else None
+        return self.demand if is_plain and not self.new_user else None
 
 
 FAST_PATH_PLAN = GrantPlan(GrantKind.TAKE_UNUSED, needs_seats=True)

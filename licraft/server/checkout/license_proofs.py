@@ -39,6 +39,7 @@ from licraft.schema.checkouts import (
 from licraft.schema.license_proofs import ProvedSeats, parse_vendor_fingerprints, proof_version
 from licraft.schema.problems import Problem
 from licraft.server.checkout.checkin import CheckinProcessor
+from licraft.server.checkout.named_users import is_among_first
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector, filter_for_request
@@ -46,7 +47,7 @@ from licraft.server.license.prices import LicensedPrice
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE, CodeGroup
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.token_fields import TokenFields
+from licraft.server.seats.token_fields import TokenFields, client_fields
 from licraft.server.seats.tokens import decode_trusted_token
 
 _COMMIT_TIMEOUT_S = 4.0
@@ -177,6 +178,10 @@ class ProofIssuer:
         license allows clients to share are exempt.
         """
         nonce, id = request.nonce or "", granted.id
+        if (group.code.named_users or granted.paid) and not self._is_named_by_vendor(
+            request, granted
+        ):
+            return
         known = self._grants.ledger.get(id)
         if (
             known is not None
@@ -199,6 +204,15 @@ class ProofIssuer:
         )
         proof = granted.proof = self._signer.sign_proof(nonce, (seats,))
         proof.code = group.code.code
+
+    def _is_named_by_vendor(
+        self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization
+    ) -> bool:
+        """Return whether the vendor's own codes have room for the user, if they name users."""
+        feature, user = (granted.paid or granted).feature, client_fields(request.client).user
+        vendors = parse_vendor_fingerprints(request.nonce or "")
+        places = self._signer.provable_seats(feature, vendors).named_users
+        return not places or is_among_first(self._state, feature, user, places)
 
     def _remember_first_nonce(self, checkout: LedgerCheckout, nonce: str) -> str:
         """Record that a checkout gets a license proof, and return its first proof's nonce."""

@@ -42,6 +42,7 @@ from licraft.schema.problems import Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.checkout_handler import CheckoutResult
 from licraft.server.checkout.license_proofs import ProofIssuer
+from licraft.server.checkout.named_users import check_named_user
 from licraft.server.checkout.paid_request import (
     PaidRequest,
     product_name,
@@ -308,6 +309,8 @@ class OfflineCheckoutHandler:
         )
         if denied is not None and not denied.opens:
             return denied  # A holder keeps its seats outside opening hours.
+        if denied := check_named_user(self._state, kept.feature, client.user):
+            return denied
         rule = self._rules.find_rule("offline", kept.feature, client, product=name)
         wanted = self._filter_for_ticket(id, kept)
         await self._proofs.commit_claim(id, kept.feature, kept.count, wanted)

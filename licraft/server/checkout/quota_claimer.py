@@ -290,17 +290,18 @@ class QuotaClaimer:
             command,
             lambda _: grants.end_set_aside(queue, command.count, incarnation),
         )
-        return await self._await_effect(asyncio.shield(joining))
+        return await self.await_effect(asyncio.shield(joining))
 
     async def _commit(
         self, command: TakeRight, *, is_batched: bool = False
     ) -> CommandEffect | Problem:
         submit = self._context.proposer.submit_batched if is_batched else self._submit
-        return await self._await_effect(submit(command))
+        return await self.await_effect(submit(command))
 
-    async def _await_effect(
+    async def await_effect(
         self, outcome: asyncio.Future[CommandOutcome]
     ) -> CommandEffect | Problem:
+        """Wait for a submitted command, and return its effect or a denial that may be retried."""
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
                 return (await outcome).effect

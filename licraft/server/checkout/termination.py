@@ -1,4 +1,4 @@
-"""Termination of checkouts that reached their time limit or that their user released.
+"""Termination of checkouts that reached a time limit, were released, or lost their named user.
 
 Such a checkout is ended at its next heartbeat. The check runs after the heartbeat has been
 processed, so it also covers a checkout that the heartbeat has just moved here from another server.
@@ -13,6 +13,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import HeartbeatResult
 from licraft.server.checkout import time_limits
 from licraft.server.checkout.checkin import CheckinProcessor
+from licraft.server.checkout.named_users import is_removed
 from licraft.server.checkout.pending_user_releases import PendingReleases
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.seat_modes import SeatModes
@@ -25,7 +26,9 @@ SELF_RELEASE = "self_release"
 
 
 class CheckoutTerminator:
-    """Ends this server's checkouts under the policy's `max_time` and `self_release` rules."""
+    """Ends this server's checkouts under the policy's `max_time` and `self_release` rules, and
+    those of removed named users.
+    """
 
     def __init__(
         self,
@@ -61,20 +64,23 @@ class CheckoutTerminator:
         self._may_be_released = bool(self.releases.pending) or (
             has_restarted and SELF_RELEASE in verbs
         )
-        self.is_needed = self._may_be_released or time_limits.VERB in verbs
+        has_removed_users = self._context.state.named_users_due_s > 0
+        self.is_needed = self._may_be_released or time_limits.VERB in verbs or has_removed_users
 
     def end_due_checkouts(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
-        """End the checkouts in a heartbeat that reached their time limit or were released.
+        """End the checkouts in a heartbeat that may not be renewed.
 
         The heartbeat results of the other checkouts get the time left until their limit.
         """
         find, covers = self._grants.ledger.find_by_token, self._modes.time_limits.has_rule_for
+        state = self._context.state
         for index, token in enumerate(tokens):
             checkout = find(token)
             if (
                 checkout is None
                 or self._may_be_released
                 or covers(checkout.feature, checkout.product)
+                or is_removed(state, checkout.feature, checkout.client.user)
             ):
                 results[index] = self._end_checkout_if_due(token, results[index])
 
@@ -93,6 +99,8 @@ class CheckoutTerminator:
             return result  # The checkout is shared on another server, which has already checked it.
         if self._may_be_released and self.releases.is_released(checkout.id, checkout.granted_at_s):
             code = DenialCode.RELEASED
+        elif self._is_user_removed(checkout.feature, token):
+            code = DenialCode.REMOVED
         elif (left := self._modes.time_limits.check_at_heartbeat(checkout, token)) is None:
             return result
         elif left.seconds > 0:
@@ -104,6 +112,13 @@ class CheckoutTerminator:
             self._events.set_end_reason(checkout.id, code)
         # If this heartbeat converted the checkout, the client still knows it by the old id.
         return HeartbeatResult(decode_trusted_token(sent).id, "lost", code=code)
+
+    def _is_user_removed(self, feature: str, token: str) -> bool:
+        state = self._context.state
+        # Clients that share a checkout each have their own token, and may be different users.
+        return feature in state.named_users and is_removed(
+            state, feature, decode_trusted_token(token).client.user
+        )
 
     def _add_termination_reason(self, token: str, result: HeartbeatResult) -> HeartbeatResult:
         """Replace the generic reason `removed` in a heartbeat result with a specific one.

@@ -126,9 +126,9 @@ class WaitEvaluator:
             if isinstance(plan, Problem):
                 return request, plan
             if original_request(request).feature in attempt.remote_shares:
-                plan = GrantPlan(GrantKind.TRY_OFFERS)
+                plan = GrantPlan(GrantKind.TRY_OFFERS, new_user=plan.new_user)
             elif offers := self._untried_offers(attempt, plan):
-                plan = GrantPlan(GrantKind.TRY_OFFERS, offers=offers)
+                plan = GrantPlan(GrantKind.TRY_OFFERS, offers=offers, new_user=plan.new_user)
             elif plan.needs_seats:
                 if feature in needed:  # Several products are paid with it.
                     claiming = (r.count for r, way in found if r.feature == feature and way.demand)

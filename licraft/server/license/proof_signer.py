@@ -46,6 +46,8 @@ class ProvableSeats:
     """Whether seats with a proof are counted, because there are other seats or several terms."""
     signers: tuple[str, ...] = ()
     """The fingerprints of the keys that signed the codes in `groups`."""
+    named_users: int = 0
+    """How many named users those codes allow, or 0 if they allow anyone."""
 
 
 class PartlyProvableFeature(NamedTuple):
@@ -212,9 +214,9 @@ class ProofSigner:
         groups = group_codes(proving)
         terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
         signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
-        return ProvableSeats(
-            groups, seats, other_seats, terms_differ or bool(seats and other_seats), signers
-        )
+        needs_counting = terms_differ or bool(seats and other_seats)
+        named_users = sum(code.named_users for code in proving)
+        return ProvableSeats(groups, seats, other_seats, needs_counting, signers, named_users)
 
     def _find_proving_codes(
         self, codes: list[LicenseCode], vendors: tuple[str, ...]

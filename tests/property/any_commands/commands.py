@@ -19,6 +19,7 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.ldap_groups import LdapGroupStatus, LdapSync
 from licraft.core.leveling import make_member
 from licraft.core.license import LicenseCode, LicenseFile
+from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser
 from licraft.core.policy import PolicyFile
 from licraft.core.pool_held_seats import (
     Booking,
@@ -36,6 +37,7 @@ from licraft.core.state import PoolState, ServerState
 T = TypeVar("T")
 SERVERS = ("gamma", "alpha", "beta")
 FEATURES = ("cad", "old", "sim")
+USERS = ("ann", "bob", "cy")
 JOBS = ("4711", "4712")
 CLIENT = ClientIdentity("c", "ann", "ws1", 1, "cad")
 BEGIN_S = 1_800_000_000
@@ -213,6 +215,7 @@ class Scene:
             starts=self.one_of(None, None, day - timedelta(3)),
             options=self.one_of((), by_name, (*by_name, ("overdraft", "2"))),
             distribution=self.one_of(None, None, self.shares),
+            named_users=self.one_of(0, 0, 1, 2) if self.state.version >= 4 else 0,
         )
 
 
@@ -412,6 +415,9 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     ),
     site.RemoveAdministrator: lambda s: site.RemoveAdministrator(s.one_of("erika", s.new)),
     site.Redistribute: lambda s: site.Redistribute(),
+    AssignUser: lambda s: AssignUser(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
+    RecordFirstUse: lambda s: RecordFirstUse(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
+    RemoveUser: lambda s: RemoveUser(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
     site.SetOldCa: lambda s: site.SetOldCa(s.one_of("", "2027-01-18", "2027-02-30", "soon")),
     site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
     site.NoteTrouble: lambda s: site.NoteTrouble(
