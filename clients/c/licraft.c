@@ -1094,13 +1094,19 @@ struct payment {
     int32_t units;
 };
 
-/* One checkout, or a share of this machine's offline seats. */
+/* What licenses a seat that has no server. */
+enum model { OFFLINE, NODE_LOCKED, TRIAL };
+
+static const char *const model_names[] = {"offline", "node-locked", "trial"};
+
+/* One checkout, a share of this machine's offline seats, or a use of a local license. */
 struct seat {
     struct client *client;
     struct claim *claim;  /* NULL before the application gets the seat, and after checkin */
     struct seat *next;    /* next in the client's list of seats that need heartbeats */
     struct seat *sibling; /* next seat of the same claim */
-    struct server *home;  /* the server that holds the checkout; NULL for an offline seat */
+    struct server *home;  /* the server that holds the checkout; NULL if there is none */
+    enum model model;     /* if `home` is NULL */
     enum seat_state state;
     const char *lapse; /* why the seat expired */
     long count;
@@ -1172,12 +1178,13 @@ enum setting {
     DISPLAY,
     CLIENT_ID,
     PROXY,
+    LICENSE, /* the only one that may change after the client starts, under the lock */
     SETTINGS
 };
 
-static const char *const setting_names[SETTINGS] = {"servers", "token",   "ca_file",   "vendor_key",
-                                                    "grace",   "app",     "user",      "host",
-                                                    "project", "display", "client_id", "proxy"};
+static const char *const setting_names[SETTINGS] = {
+    "servers", "token",   "ca_file", "vendor_key", "grace", "app",    "user",
+    "host",    "project", "display", "client_id",  "proxy", "license"};
 
 struct client {
     struct client *next;
@@ -6058,6 +6065,67 @@ static void check_license_expiry(struct session *session, struct seat **batch, i
 }
 
 
+/* ---- The machine ID of node-locked licenses. licraft/offline/machine_id.py specifies it. ---- */
+
+#define MAX_ID_ENTRIES 8
+#define ID_ENTRY_SIZE 10 /* a letter for the kind of identifier, and eight hexadecimal digits */
+
+static const char id_letters[] = "SUPKNH"; /* in the order of the entries */
+
+/* The entries of a machine ID, in their standard order. */
+struct id_entries {
+    int count;
+    char entries[MAX_ID_ENTRIES + 1][ID_ENTRY_SIZE]; /* the last is room for an insertion */
+};
+
+/* Return whether many machines have this value: an unset /etc/machine-id, or a firmware UUID that
+   was never filled in. */
+static int is_placeholder(const char *value, size_t size) {
+    size_t ones = 0;
+    while (ones < size && value[ones] == '\xff') ones++;
+    return (size == 16 && ones == 16) || (size == 13 && !memcmp(value, "uninitialized", 13)) ||
+           (size == 15 && !memcmp(value, "\2\0\3\0\4\0\5\0\6\0\7\0\10\0\11", 15));
+}
+
+static char id_letter(const char *kind) {
+    static const char *const kinds[] = {"system",       "machine", "UUID", "board",
+                                        "SerialNumber", "disk",    "card"};
+    size_t which = 0;
+    while (which < sizeof kinds / sizeof *kinds && strcmp(kind, kinds[which])) which++;
+    return "SUUPPKNH"[which];
+}
+
+static int compare_id_entries(const void *one, const void *other) {
+    const char *first = one, *second = other;
+    return *first == *second ? strcmp(first, second)
+                             : (int)(strchr(id_letters, *first) - strchr(id_letters, *second));
+}
+
+/* Add the entry for an identifier that has the given hash. */
+static void add_id_entry(struct id_entries *id, const char *kind, const unsigned char *digest) {
+    char *entry = id->entries[id->count];
+    snprintf(entry, ID_ENTRY_SIZE, "%c%02X%02X%02X%02X", id_letter(kind), digest[0], digest[1],
+             digest[2], digest[3]);
+    for (int i = 0; i < id->count; i++)
+        if (!strcmp(id->entries[i], entry)) return;
+    qsort(id->entries, (size_t)id->count + 1, ID_ENTRY_SIZE, compare_id_entries);
+    id->count += id->count < MAX_ID_ENTRIES;
+}
+
+/* Write the ID into LICRAFT_MACHINE_ID_SIZE bytes. It is empty if there are no entries. The host
+   name is used only if the machine has nothing else. */
+static const char *format_machine_id(const struct id_entries *id, char *into) {
+    unsigned char digest[32];
+    strcpy(into, "M1");
+    for (int i = 0; i < id->count; i++)
+        if (!i || *id->entries[i] != 'H') strcat(strcat(into, "-"), id->entries[i]);
+    size_t length = strlen(into);
+    if (!id->count || !sha256_of(into, length, digest)) *into = 0;
+    else snprintf(into + length, 6, "-%02X%02X", digest[0], digest[1]);
+    return into;
+}
+
+
 /* ---- Machine fingerprint: the same hardware traits as in licraft/offline/fingerprint.py ---- */
 
 #define MAX_TRAITS 16
@@ -6065,6 +6133,7 @@ static void check_license_expiry(struct session *session, struct seat **batch, i
 struct traits {
     int count;
     char hashes[MAX_TRAITS][7];
+    struct id_entries id; /* the same identifiers, for the machine ID */
 };
 
 static int has_trait(const struct traits *traits, const char *hash) {
@@ -6081,9 +6150,11 @@ static void add_trait(struct traits *traits, const char *kind, const char *value
     while (size && strchr(" \n", value[size - 1])) size--;
     if (!size) return;
     add(&text, "licraft "), add(&text, kind), add(&text, " "), add_bytes(&text, value, size);
-    if (text.data && sha256_of(text.data, text.size, digest) && traits->count < MAX_TRAITS) {
+    if (text.data && sha256_of(text.data, text.size, digest)) {
         to_hex(digest, 3, hash);
-        if (!has_trait(traits, hash)) strcpy(traits->hashes[traits->count++], hash);
+        if (traits->count < MAX_TRAITS && !has_trait(traits, hash))
+            strcpy(traits->hashes[traits->count++], hash);
+        if (!is_placeholder(value, size)) add_id_entry(&traits->id, kind, digest);
     }
     free(text.data);
 }
@@ -6237,12 +6308,19 @@ static void system_traits(struct traits *traits, const char *root) {
 /* Collect this machine's traits. `root` is empty except in tests, which use a fake file system. */
 static void find_traits(struct traits *traits, const char *root) {
     struct text name = {0};
-    traits->count = 0;
+    traits->count = traits->id.count = 0;
     add_host(&name);
     if (name.data)
         to_lower(name.data), add_trait(traits, "name", name.data, strcspn(name.data, "."));
     free(name.data);
     system_traits(traits, root);
+}
+
+/* Write this machine's ID into LICRAFT_MACHINE_ID_SIZE bytes. It is empty if that fails. */
+static const char *find_machine_id(char *into) {
+    struct traits traits;
+    find_traits(&traits, "");
+    return format_machine_id(&traits.id, into);
 }
 
 /* Return whether more than half of the traits in a ticket match this machine. */
@@ -7280,7 +7358,7 @@ static int set_option(struct client *client, const char *name, const char *value
     if (which == SETTINGS)
         return set_error(failure, LICRAFT_INVALID, "there is no setting `%.80s`", name ? name : "");
     if (!value) return LICRAFT_OK;
-    if (client->stage != FRESH)
+    if (client->stage != FRESH && which != LICENSE)
         return set_error(failure, LICRAFT_INVALID, "%s: set it before the first request", name);
     if (which == GRACE &&
         (!*value || value[strspn(value, "0123456789.")] || json_number(value, -1) < 0))
@@ -7380,7 +7458,7 @@ static int fill_default_settings(struct client *client) {
     if (!given[DISPLAY]) add_display(&found[DISPLAY]);
     if (!given[CLIENT_ID]) add_variable(&found[CLIENT_ID], "LICRAFT_CLIENT_ID");
     for (int i = 0; i < SETTINGS; i++) {
-        if (!given[i]) given[i] = found[i].data;
+        if (found[i].data) given[i] = found[i].data;
         good &= !found[i].failed;
     }
     if (!good) return 0;
@@ -7902,6 +7980,7 @@ double licraft_remaining(licraft_seat *handle) {
 static const char *seat_property(const struct seat *seat, const char *name, char **made) {
     if (!strcmp(name, "options")) return seat->options;
     if (!strcmp(name, "ask")) return seat->ask;
+    if (!strcmp(name, "model")) return seat->home ? "pool" : model_names[seat->model];
     if (!strncmp(name, "option.", 7)) {
         size_t size = strlen(seat->options) + 1;
         *made = malloc(size);
@@ -7938,6 +8017,11 @@ int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name
     unlock();
     free(made);
     return length;
+}
+
+int32_t licraft_machine_id(char *into, int32_t size) {
+    char id[LICRAFT_MACHINE_ID_SIZE];
+    return copy_text(*find_machine_id(id) ? id : NULL, into, size);
 }
 
 int32_t licraft_paid(licraft_seat *handle, const char *feature, char *into, int32_t size) {

@@ -61,10 +61,13 @@ typedef struct licraft_seat licraft_seat;
 
 /* The API version of this header, which increases with every addition. licraft_version() returns
    the API version of the loaded library. */
-#define LICRAFT_VERSION 6
+#define LICRAFT_VERSION 7
 
 /* The size of a buffer that has room for any feature name. */
 #define LICRAFT_FEATURE_SIZE 513
+
+/* The size of a buffer that has room for any machine ID. */
+#define LICRAFT_MACHINE_ID_SIZE 88
 
 /* Event types. Later versions may add more, so ignore any that you do not recognize. */
 enum {
@@ -100,7 +103,7 @@ typedef struct licraft_report {
     /* Days from the grant to the license's last valid day; -1 if that day is unknown or the license
        never expires. */
     int32_t license_days;
-    char server[136]; /* name of the seat's server; empty for an offline seat */
+    char server[136]; /* name of the seat's server; empty if it has none */
     char text[512];   /* a one-line message for the user */
 } licraft_report;
 
@@ -116,6 +119,11 @@ LICRAFT_API licraft_client *licraft_new(void);
        token        The access token. Default, if `servers` is also unset: $LICRAFT_TOKEN.
        vendor_key   The contents of vendor.pub. If set, servers must prove that the vendor licensed
                     them. Accepts up to 5 keys, in one string or in several calls.
+       license      A node-locked or trial license, which needs no server: text that contains
+                    license codes, or the path of a file or directory. $LICRAFT_LICENSE and the
+                    standard directories are searched too. Local licenses need `vendor_key`. This
+                    option may be set or replaced at any time, also after licraft_open. Added in API
+                    version 7.
        ca_file      A PEM file of CA certificates for HTTPS. Default: $LICRAFT_CA, or else the
                     system's trust store.
        proxy        An HTTP proxy, as `http://[user:password@]host:port`, or "" for none. Default:
@@ -134,8 +142,8 @@ LICRAFT_API int32_t licraft_set(licraft_client *client, const char *name, const 
 
 /* Request `count` seats of a feature, without blocking. A list such as `cad,sim=2` requests several
    features, all or nothing. One handle then covers them all, and `count` applies to each feature
-   that has no number. `version` is the application's version, or NULL. Seats that this machine has
-   checked out for offline use are tried first.
+   that has no number. `version` is the application's version, or NULL. This machine's node-locked
+   licenses, trials and offline seats are tried before the pool, in that order.
 
    Returns NULL only if out of memory or if the client is closed. A LICRAFT_GRANTED or
    LICRAFT_REFUSED event follows within `wait_ms` plus about 4 s. In either case, free the handle
@@ -186,12 +194,14 @@ LICRAFT_API void licraft_wake(licraft_client *client);
 
        id           The checkout ID that administrators see.
        feature      The feature that was granted. Added in API version 6.
+       model        `trial`, `node-locked`, `offline` or `pool`. Added in API version 7.
        version      The newest version that the license covers.
        expires      The license's last valid day, such as 2027-12-31. Without `vendor_key`, it is
                     available only during the license's last 30 days.
        options      All options of the license code, as a JSON object.
        option.NAME  The value of one option.
-       until        When an offline seat expires, such as 2027-12-31T12:00:00Z.
+       until        When an offline seat, a trial or a node-locked seat ends, such as
+                    2027-12-31T12:00:00Z.
        ask          The message of the latest LICRAFT_ASKED event.
        ca_warning   The message of LICRAFT_CA_EXPIRING, for as long as it applies.
 
@@ -208,6 +218,11 @@ LICRAFT_API int32_t licraft_text(licraft_seat *seat, const char *feature, const 
    License proofs do not cover these values, so use them only for display. This also works for seats
    from licraft_checkout. Added in API version 6. */
 LICRAFT_API int32_t licraft_paid(licraft_seat *seat, const char *feature, char *into, int32_t size);
+
+/* Copy this machine's ID into `into` as licraft_text does, and return its length. A customer sends
+   it to the vendor to get a node-locked license. Returns -1 if the library was built without
+   OpenSSL or libsodium. Added in API version 7. */
+LICRAFT_API int32_t licraft_machine_id(char *into, int32_t size);
 
 /* Mark a seat as idle (1) or as in use again (0). Returns the number of milliseconds until the pool
    reclaims the idle seat, or -1 if it will not. A LICRAFT_WARNING event comes first. */

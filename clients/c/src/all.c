@@ -167,6 +167,8 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 
 #include "license_expiry.c"
 
+#include "machine_id.c"
+
 #include "traits.c"
 
 #include "saved_seats.c"

@@ -199,6 +199,7 @@ double licraft_remaining(licraft_seat *handle) {
 static const char *seat_property(const struct seat *seat, const char *name, char **made) {
     if (!strcmp(name, "options")) return seat->options;
     if (!strcmp(name, "ask")) return seat->ask;
+    if (!strcmp(name, "model")) return seat->home ? "pool" : model_names[seat->model];
     if (!strncmp(name, "option.", 7)) {
         size_t size = strlen(seat->options) + 1;
         *made = malloc(size);
@@ -235,6 +236,11 @@ int32_t licraft_text(licraft_seat *handle, const char *feature, const char *name
     unlock();
     free(made);
     return length;
+}
+
+int32_t licraft_machine_id(char *into, int32_t size) {
+    char id[LICRAFT_MACHINE_ID_SIZE];
+    return copy_text(*find_machine_id(id) ? id : NULL, into, size);
 }
 
 int32_t licraft_paid(licraft_seat *handle, const char *feature, char *into, int32_t size) {

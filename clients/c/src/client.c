@@ -38,13 +38,19 @@ struct payment {
     int32_t units;
 };
 
-/* One checkout, or a share of this machine's offline seats. */
+/* What licenses a seat that has no server. */
+enum model { OFFLINE, NODE_LOCKED, TRIAL };
+
+static const char *const model_names[] = {"offline", "node-locked", "trial"};
+
+/* One checkout, a share of this machine's offline seats, or a use of a local license. */
 struct seat {
     struct client *client;
     struct claim *claim;  /* NULL before the application gets the seat, and after checkin */
     struct seat *next;    /* next in the client's list of seats that need heartbeats */
     struct seat *sibling; /* next seat of the same claim */
-    struct server *home;  /* the server that holds the checkout; NULL for an offline seat */
+    struct server *home;  /* the server that holds the checkout; NULL if there is none */
+    enum model model;     /* if `home` is NULL */
     enum seat_state state;
     const char *lapse; /* why the seat expired */
     long count;
@@ -116,12 +122,13 @@ enum setting {
     DISPLAY,
     CLIENT_ID,
     PROXY,
+    LICENSE, /* the only one that may change after the client starts, under the lock */
     SETTINGS
 };
 
-static const char *const setting_names[SETTINGS] = {"servers", "token",   "ca_file",   "vendor_key",
-                                                    "grace",   "app",     "user",      "host",
-                                                    "project", "display", "client_id", "proxy"};
+static const char *const setting_names[SETTINGS] = {
+    "servers", "token",   "ca_file", "vendor_key", "grace", "app",    "user",
+    "host",    "project", "display", "client_id",  "proxy", "license"};
 
 struct client {
     struct client *next;

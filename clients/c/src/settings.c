@@ -10,7 +10,7 @@ static int set_option(struct client *client, const char *name, const char *value
     if (which == SETTINGS)
         return set_error(failure, LICRAFT_INVALID, "there is no setting `%.80s`", name ? name : "");
     if (!value) return LICRAFT_OK;
-    if (client->stage != FRESH)
+    if (client->stage != FRESH && which != LICENSE)
         return set_error(failure, LICRAFT_INVALID, "%s: set it before the first request", name);
     if (which == GRACE &&
         (!*value || value[strspn(value, "0123456789.")] || json_number(value, -1) < 0))
@@ -110,7 +110,7 @@ static int fill_default_settings(struct client *client) {
     if (!given[DISPLAY]) add_display(&found[DISPLAY]);
     if (!given[CLIENT_ID]) add_variable(&found[CLIENT_ID], "LICRAFT_CLIENT_ID");
     for (int i = 0; i < SETTINGS; i++) {
-        if (!given[i]) given[i] = found[i].data;
+        if (found[i].data) given[i] = found[i].data;
         good &= !found[i].failed;
     }
     if (!good) return 0;

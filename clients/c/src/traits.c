@@ -5,6 +5,7 @@
 struct traits {
     int count;
     char hashes[MAX_TRAITS][7];
+    struct id_entries id; /* the same identifiers, for the machine ID */
 };
 
 static int has_trait(const struct traits *traits, const char *hash) {
@@ -21,9 +22,11 @@ static void add_trait(struct traits *traits, const char *kind, const char *value
     while (size && strchr(" \n", value[size - 1])) size--;
     if (!size) return;
     add(&text, "licraft "), add(&text, kind), add(&text, " "), add_bytes(&text, value, size);
-    if (text.data && sha256_of(text.data, text.size, digest) && traits->count < MAX_TRAITS) {
+    if (text.data && sha256_of(text.data, text.size, digest)) {
         to_hex(digest, 3, hash);
-        if (!has_trait(traits, hash)) strcpy(traits->hashes[traits->count++], hash);
+        if (traits->count < MAX_TRAITS && !has_trait(traits, hash))
+            strcpy(traits->hashes[traits->count++], hash);
+        if (!is_placeholder(value, size)) add_id_entry(&traits->id, kind, digest);
     }
     free(text.data);
 }
@@ -177,12 +180,19 @@ static void system_traits(struct traits *traits, const char *root) {
 /* Collect this machine's traits. `root` is empty except in tests, which use a fake file system. */
 static void find_traits(struct traits *traits, const char *root) {
     struct text name = {0};
-    traits->count = 0;
+    traits->count = traits->id.count = 0;
     add_host(&name);
     if (name.data)
         to_lower(name.data), add_trait(traits, "name", name.data, strcspn(name.data, "."));
     free(name.data);
     system_traits(traits, root);
+}
+
+/* Write this machine's ID into LICRAFT_MACHINE_ID_SIZE bytes. It is empty if that fails. */
+static const char *find_machine_id(char *into) {
+    struct traits traits;
+    find_traits(&traits, "");
+    return format_machine_id(&traits.id, into);
 }
 
 /* Return whether more than half of the traits in a ticket match this machine. */

@@ -97,6 +97,9 @@ int main(void) {
         } else if (!strcmp(command, "text")) {
             int length = licraft_text(*seat, word[4], word[2], text, atoi(word[3]));
             printf("%d\t%s\n", length, text);
+        } else if (!strcmp(command, "machine")) {
+            int length = licraft_machine_id(text, number);
+            printf("%d\t%s\n", length, text);
         } else if (!strcmp(command, "idle")) {
             printf("%.0f\n", (double)licraft_idle(*seat, atoi(word[2])));
         } else if (!strcmp(command, "checkin")) {

@@ -85,7 +85,7 @@ static char *damaged(const char *text) {
 static void read_as_file(const char *text, struct seat *seat) {
     struct text file = {0};
     struct saved_seat saved = {0};
-    struct traits traits = {1, {"abcdef"}};
+    struct traits traits = {.count = 1, .hashes = {"abcdef"}};
     unsigned char digest[32];
     char hash[65];
     sha256_of(text, strlen(text), digest);
