@@ -39,6 +39,7 @@ HELP_SECTIONS = {
         "exec": "Check out seats, run a command, check them in.",
         "checkout": "Check out seats and hold them until Ctrl-C.",
         "offline": "Check out seats for offline use.",
+        "machine-id": "Print this machine's ID, for a node-locked license.",
         "booking": "Book seats for a job before it starts.",
         "ask": "Ask a colleague to release a seat.",
         "release": "Release a seat that you left on another machine.",
@@ -96,10 +97,11 @@ class LazyCommandGroup(click.Group):
         """Import and return a command, or return None if the name is unknown."""
         if cmd_name not in COMMANDS:
             return None
-        module = importlib.import_module(f"licraft.cli.{cmd_name}")
+        name = cmd_name.replace("-", "_")
+        module = importlib.import_module(f"licraft.cli.{name}")
         if hasattr(module, "__path__"):  # A command with several modules is a package.
             module = importlib.import_module(f"{module.__name__}.command")
-        command: click.Command = getattr(module, cmd_name)
+        command: click.Command = getattr(module, name)
         if "_LICRAFT_COMPLETE" in os.environ:
             from licraft.cli.completion import enable_name_completion
 

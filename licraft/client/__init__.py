@@ -20,7 +20,8 @@ The lower layers are `servers` (server addresses and the order to try them in), 
 to a second server if the first is slow), `transport` (one HTTP request), `connection` (one HTTP
 connection), `liveness` (TCP-level detection of dead hosts), `answers` (response parsing and error
 classification) and `proof` (verification that the vendor licensed the pool). `administration` has
-the monitoring and admin methods. `offline` manages seats that are checked out for offline use.
+the monitoring and admin methods. `offline` manages seats that are checked out for offline use, and
+`local_licenses` those of node-locked and trial licenses.
 
 This package imports h11 and msgspec, but no server code. It imports cryptography only if the
 application passes a `vendor_key`. `clients/python` builds it as a standalone distribution for
@@ -92,9 +93,18 @@ __all__ = [
     "Seats",
     "UnknownFeature",
     "boottime",
+    "machine_id",
     "seat",
     "server_urls",
 ]
+
+
+def machine_id() -> str:
+    """Return this machine's ID, which the vendor needs to issue a node-locked license."""
+    from licraft.offline.machine_id import read_machine_id
+
+    return read_machine_id()
+
 
 # Keep the module names of version 0.1.0 importable, because applications use them.
 for _name, _module in {

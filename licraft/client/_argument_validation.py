@@ -35,6 +35,10 @@ def validate_client_arguments(given: Mapping[str, object]) -> None:
         raise _invalid_argument_error(
             given, "verify", "a file of certificate authorities or an ssl.SSLContext"
         )
+    if not isinstance(given["license"], (str, os.PathLike, type(None))):
+        raise _invalid_argument_error(given, "license", "text with license codes, or a path")
+    if given["license"] is not None and given["vendor_key"] is None:
+        raise InvalidRequest("license: needs `vendor_key`, to verify the vendor's signature")
 
 
 def _invalid_argument_error(

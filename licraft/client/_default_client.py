@@ -25,20 +25,24 @@ def seat(
     vendor_key: VendorKey = None,
     options: Mapping[str, str] | None = None,
     alternatives: Sequence[str] | None = None,
+    license: str | os.PathLike[str] | None = None,
 ) -> Seat:
     """Check out a seat, like `Client.checkout`, from the servers listed in LICRAFT_SERVERS.
 
         with licraft.client.seat("cad", wait=60, vendor_key=VENDOR_KEY):
             ...
 
-    If `vendor_key` (the vendor's public key) is given, the servers must prove their license.
+    If `vendor_key` (the vendor's public key) is given, the servers must prove their license. A
+    node-locked or trial license, such as the one in `license`, is then used before any server.
 
     Identical requests within one process share a single seat, which is checked in when its last
     user releases it. Rerunning a notebook cell therefore reuses the seat.
     """
     site = map(os.environ.get, _ENVIRONMENT_VARIABLES)
-    asked = (*site, str(vendor_key))
-    client = _clients.get(asked) or _clients.setdefault(asked, Client(vendor_key=vendor_key))
+    asked = (*site, str(vendor_key), str(license))
+    client = _clients.get(asked) or _clients.setdefault(
+        asked, Client(vendor_key=vendor_key, license=license)
+    )
     return client.checkout(
         feature,
         count,

@@ -22,7 +22,7 @@ from contextlib import suppress
 from contextvars import Context, copy_context
 from functools import partial
 from types import TracebackType
-from typing import Any, TypeVar, Union
+from typing import TYPE_CHECKING, Any, TypeVar, Union
 from uuid import uuid4
 
 from msgspec.structs import replace
@@ -59,7 +59,7 @@ from licraft.client.clock import Clock, ForwardOnlyClock, boottime
 from licraft.client.decorator import with_async_seat
 from licraft.client.events import EventSubscription
 from licraft.client.hedging import HANG_S, SLOW_READ_S, HedgedSender
-from licraft.client.held_seats import CheckoutManager, group_tokens_by_server
+from licraft.client.held_seats import LOCAL, CheckoutManager, group_tokens_by_server
 from licraft.client.license_terms import encode_options
 from licraft.client.offline_calls import AsyncOfflineMethods
 from licraft.client.place import OnWaiting, report_queue_position
@@ -78,6 +78,9 @@ from licraft.errors import ClientError, LicraftError, LimitReached
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.events import PoolEvent
 from licraft.util.process_identity import detect_identity
+
+if TYPE_CHECKING:
+    from licraft.client.local_licenses import LocalLicenseManager
 
 T = TypeVar("T")
 
@@ -204,6 +207,10 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
     accepts seats only from servers that prove, on every checkout and heartbeat, that their pool has
     a license code from this vendor. Checkouts without a valid proof raise NotProved.
 
+    A client with a `vendor_key` needs no servers, because it first looks for a node-locked or trial
+    license: in `license`, which is a path or text with license codes, then at the paths in
+    LICRAFT_LICENSE, and then in the user's and the machine's license directories.
+
     Raises InvalidRequest for invalid arguments. All errors derive from
     `licraft.errors.LicraftError`.
     """
@@ -226,13 +233,14 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
         display: str | None = None,
         client_id: str | None = None,
         proxy: str | None = None,
+        license: str | os.PathLike[str] | None = None,
     ) -> None:
         validate_client_arguments(locals())
         self._proofs = proofs = None if vendor_key is None else LicenseProofVerifier(vendor_key)
         self._explicit_client_id = detect_identity(client_id=client_id).get("id")
         self.info = build_client_info(user, host, app, project, display, client_id)
         self._clock = clock = ForwardOnlyClock(clock)
-        servers, token = resolve_urls_and_token(urls, token)
+        servers, token = resolve_urls_and_token(urls, token, has_vendor_key=proofs is not None)
         verify = resolve_ca(verify)
         self._routes = ServerSelector(servers)
         self._read_timeout_s = read_timeout_s
@@ -257,6 +265,13 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             read_timeout_s=read_timeout_s,
             proofs=proofs,
         )
+        self._local_licenses: LocalLicenseManager | None = None
+        if proofs is not None:
+            from licraft.client import local_licenses
+
+            self._keeper.sources[LOCAL] = self._local_licenses = local_licenses.LocalLicenseManager(
+                license, proofs, clock, has_pool=bool(servers)
+            )
         self._sharing = SharedCheckouts(self._keeper)
         self._checkout_tasks: set[asyncio.Task[list[HeldCheckout]]] = set()
         self._callback_tasks: set[asyncio.Task[None]] = set()
@@ -455,8 +470,10 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             raise LimitReached(f"this client already holds {MAX_SEATS} seats", "limit_reached")
         # Use a separate task, so that closing the client can cancel it. Run it in a clean context,
         # because the connections that it opens are shared by all checkouts.
+        local, fall_back = self._local_licenses, self._check_out_offline_or_online
         granting = make_clean_context().run(
-            asyncio.get_running_loop().create_task, self._check_out_offline_or_online(request)
+            asyncio.get_running_loop().create_task,
+            fall_back(request) if local is None else local.check_out(request, fall_back),
         )
         self._checkout_tasks.add(granting)
         try:
@@ -488,11 +505,16 @@ class AsyncClient(AsyncOfflineMethods, AsyncSeatReleaseMethods):
             if not known.mark_renewed(again.sent_at, again.ttl_s).has_ended:
                 return known
         hold.request = reacquire_request
-        hold.reacquire, hold.grace_s = (
-            partial(self._granter.reacquire, reacquire_request),
-            reacquire_request.wait,
-        )
+        reacquire = self._reacquire_local_seats if hold.local_model else self._granter.reacquire
+        hold.reacquire, hold.grace_s = partial(reacquire, reacquire_request), reacquire_request.wait
         self._keeper.start_renewing(hold)
+        return hold
+
+    async def _reacquire_local_seats(self, request: CheckoutRequest, token: str) -> HeldCheckout:
+        """Replace seats whose local license has ended, from another license or from the pool."""
+        assert self._local_licenses is not None
+        request = replace(request, instead_of=token) if token else request
+        (hold,) = await self._local_licenses.check_out(request, self._check_out_offline_or_online)
         return hold
 
     def _cancel_checkout(self, granting: asyncio.Task[list[HeldCheckout]]) -> None:

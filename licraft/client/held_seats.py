@@ -64,10 +64,12 @@ EXPIRY_WARNING_DAYS = 30
 """How many days before a license expires the client starts to warn about it."""
 HERE = "offline"
 """The placeholder for the server URL of an offline checkout, whose seats are on this machine."""
+LOCAL = "local"
+"""The placeholder for the server URL of a checkout under a node-locked or trial license."""
 
 
 class OfflineSeatSource(Protocol):
-    """The interface of the offline seat manager, which renews and checks in offline seats."""
+    """A manager that renews and checks in seats without a server: offline seats or local ones."""
 
     async def renew(self, home: str, batch: list[HeartbeatSchedule]) -> None:
         """Renew a batch of offline checkouts, and schedule the next renewal of each."""
@@ -110,7 +112,8 @@ class CheckoutManager:
         self._proof_renewer = proofs and ProofRenewer(
             transport, routes, clock, proofs, self.check_in_in_background, read_timeout_s
         )
-        self.offline_seats: OfflineSeatSource | None = None
+        self.sources: dict[str, OfflineSeatSource] = {}
+        """The managers of the checkouts whose server URL is `HERE` or `LOCAL`."""
         self._clock = clock
         self._chance = chance
         self._read_timeout_s = read_timeout_s
@@ -163,7 +166,10 @@ class CheckoutManager:
         """Warn that a feature's license expires soon, once for each feature and expiry date."""
         if (end := (hold.feature, hold.expires)) not in self._warned_expiries:
             self._warned_expiries.add(end)
-            log.warning("the license of %s expires on %s, at the end of the day (UTC)", *end)
+            if hold.local_model == "trial":
+                log.warning("the trial of %s ends on %s", *end)
+            else:
+                log.warning("the license of %s expires on %s, at the end of the day (UTC)", *end)
 
     def stop_renewing(self, hold: HeldCheckout) -> None:
         """Stop renewing the checkout `hold`, and cancel any attempt to reacquire it."""
@@ -311,7 +317,7 @@ class CheckoutManager:
                 self._warn_idle_timeout(hold)
                 continue
             self.stop_renewing(hold)
-            asks = hold.grace_s or hold.until or self._was_process_paused(hold)
+            asks = hold.grace_s or hold.needs_no_server or self._was_process_paused(hold)
             if tenure.may_be_reacquired and hold.reacquire and asks:
                 asking = asyncio.get_running_loop().create_task(self._reacquire(hold))
                 self._reacquire_tasks[hold] = asking
@@ -356,12 +362,13 @@ class CheckoutManager:
         new: HeldCheckout | None = None
         try:
             async with self._reacquire_semaphore:
-                if hold.until:
+                if hold.needs_no_server:
                     await self._check_in_expired_checkout(hold)
-                asking.append(asyncio.create_task(hold.reacquire("" if hold.until else hold.token)))
+                token = "" if hold.needs_no_server else hold.token
+                asking.append(asyncio.create_task(hold.reacquire(token)))
                 await wait_for_any_task(asking, TURN_S)
             granted = await asking[0]
-            if not hold.until:
+            if not hold.needs_no_server:
                 await self._check_in_expired_checkout(
                     hold
                 )  # Older servers do not end the old checkout themselves.
@@ -423,6 +430,10 @@ class CheckoutManager:
             return "the access token is refused (401)"
         if isinstance(refusal, (Denied, NotProved)):
             return f"{self._describe_loss(hold)}, and the seat could not be reacquired: {refusal}"
+        if hold.local_model == "trial":
+            return "the trial has ended"
+        if hold.local_model and hold.expires:
+            return f"the license expired on {hold.expires}"
         if hold.until:
             return f"the offline seat expired on {hold.until}"
         if self._was_process_paused(hold):
@@ -484,7 +495,7 @@ class CheckoutManager:
             )
 
     async def _renew_batch(self, home: str, batch: list[HeartbeatSchedule]) -> None:
-        renewer = self.offline_seats if self.offline_seats and home == HERE else self._renewer
+        renewer = self.sources.get(home) or self._renewer
         try:
             await renewer.renew(home, batch)
             if self._proof_renewer:
@@ -500,8 +511,8 @@ class CheckoutManager:
         The request goes to `home`, the server that owns the checkouts, or to another server if
         `home` does not respond.
         """
-        if self.offline_seats and home == HERE:
-            self.offline_seats.release_locks(tokens)
+        if home in self.sources:
+            self.sources[home].release_locks(tokens)
             return True
         done = True
         for part in split_into_batches(tokens):

@@ -72,6 +72,13 @@ class LicenseTerms(Struct):
     options: dict[str, str] = {}
     max_ttl: float | None = None
     grace_days: int | None = None
+    machine: str | None = None
+    trial_days: int | None = None
+
+    @property
+    def is_local(self) -> bool:
+        """Whether this is a node-locked or trial code, which never licenses a pool."""
+        return self.machine is not None or self.trial_days is not None
 
     @property
     def allows_sharing(self) -> bool:

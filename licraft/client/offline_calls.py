@@ -19,7 +19,7 @@ from licraft.client._typing import OfflineSeat
 from licraft.client.administration import AdminMethods, AsyncAdminMethods, make_blocking
 from licraft.client.checkout import CheckoutRequester, Wish, requested_seat_counts
 from licraft.client.clock import Clock
-from licraft.client.held_seats import CheckoutManager
+from licraft.client.held_seats import HERE, CheckoutManager
 from licraft.client.license_terms import RequiredTerms, encode_options
 from licraft.client.proof import LicenseProofVerifier
 from licraft.client.seats import HeldCheckout
@@ -141,7 +141,7 @@ class AsyncOfflineMethods(AsyncAdminMethods):
             from licraft.client.offline import OfflineSeatManager
 
             self._offline_seats = OfflineSeatManager(self, self._clock, self._proofs)
-            self._keeper.offline_seats = self._offline_seats
+            self._keeper.sources[HERE] = self._offline_seats
         return self._offline_seats
 
     async def _check_out_offline_or_online(self, request: Wish) -> list[HeldCheckout]:

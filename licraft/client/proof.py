@@ -16,6 +16,7 @@ import secrets
 from base64 import urlsafe_b64decode
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import date
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Union
 
@@ -80,6 +81,13 @@ class LicenseProofVerifier:
         self._verified_codes: dict[str, LicenseTerms] = {}
         self._verified_pool_keys: dict[str, Ed25519PublicKey] = {}
         self._pending_nonces: dict[str, str] = {}
+        # Local licenses are checked in other threads, for which `lru_cache` is safe.
+        self.find_signer = lru_cache(_MAX_CACHE_ENTRIES)(partial(_find_signer, self._vendor_keys))
+        """Returns the fingerprint of the vendor key that signed a license code, or None."""
+
+    def has_key(self, fingerprint: str) -> bool:
+        """Return whether one of the vendor's keys has this fingerprint."""
+        return fingerprint in self._vendor_keys
 
     def make_nonce(self, request: str = "") -> str:
         """Return a nonce with 128 random bits, which prevents the replay of older responses.
@@ -256,6 +264,8 @@ class LicenseProofVerifier:
         code = self._verify_license_code_signature(text)
         if code.feature != feature:
             raise _InvalidProof(f"its license code is for {code.feature[:64]!r}")
+        if code.is_local:
+            raise _InvalidProof("its license code is a node-locked or trial code")
         if code.pool_key is None or code.pool_key != pool_key:
             raise _InvalidProof("its license code is not bound to this pool's key")
         if violation := code.find_violation(required, day):
@@ -270,20 +280,23 @@ class LicenseProofVerifier:
         known = self._verified_codes.get(code)
         if known is not None:
             return known
-        signed, _, signature = code.rpartition(".")
-        if not any(
-            _is_valid_signature(key, signature, signed.encode())
-            for key in self._vendor_keys.values()
-        ):
+        if self.find_signer(code) is None:
             raise _InvalidProof("its license code is not signed by the vendor")
         try:
-            payload = msgspec.json.decode(
-                _decode_base64url(signed.partition(".")[2]), type=LicenseTerms
-            )
+            content = code.rpartition(".")[0].partition(".")[2]
+            payload = msgspec.json.decode(_decode_base64url(content), type=LicenseTerms)
         except (msgspec.DecodeError, UnicodeDecodeError):
             raise _InvalidProof("its license code cannot be read") from None
         _store_in_cache(self._verified_codes, code, payload)
         return payload
+
+
+def _find_signer(keys: dict[str, Ed25519PublicKey], code: str) -> str | None:
+    signed, _, signature = code.rpartition(".")
+    message = signed.encode()
+    return next(
+        (name for name in keys if _is_valid_signature(keys[name], signature, message)), None
+    )
 
 
 def _store_in_cache(known: dict[str, Any], name: str, value: object) -> None:

@@ -90,6 +90,8 @@ class HeldCheckout:
         self.token_refused = False
         self.last_gap = ""
         self.until: str | None = None
+        self.local_model = ""
+        """`trial` or `node-locked` if the seats come from a local license."""
         self.expires = granted.expires or None
         self.expires_in_days = None if self.expires is None else granted.expires_in_days or 0
         self.version, self.options = granted.version or None, dict(granted.options or {})
@@ -116,6 +118,11 @@ class HeldCheckout:
         self._clock = clock
         self._lock = threading.RLock()
         self._pid = os.getpid()
+
+    @property
+    def needs_no_server(self) -> bool:
+        """Whether the seats are offline seats or come from a local license."""
+        return bool(self.until or self.local_model)
 
     @property
     def heartbeat_s(self) -> float:
@@ -196,7 +203,7 @@ class HeldCheckout:
             self.expires, self.expires_in_days = new.expires, new.expires_in_days
             self.version, self.options, self.until = new.version, new.options, new.until
             self.idle_after, self.ends_at = new.idle_after, new.ends_at
-            self.terms, self.paid = new.terms, new.paid
+            self.terms, self.paid, self.local_model = new.terms, new.paid, new.local_model
             return True
 
     def set_terms(self, terms: LicenseTerms) -> None:
@@ -440,11 +447,16 @@ class SeatView:
     @property
     def offline(self) -> bool:
         """Whether the seat comes from an offline checkout, and so is valid without a server."""
-        return self._hold.until is not None
+        return self.license_model == "offline"
+
+    @property
+    def license_model(self) -> str:
+        """Where the seat comes from: `trial`, `node-locked`, `offline` or `pool`."""
+        return self._hold.local_model or ("pool" if self._hold.until is None else "offline")
 
     @property
     def until(self) -> str | None:
-        """When an offline seat expires unless renewed, such as `2026-12-30T12:00:00Z`, or None."""
+        """When an offline seat or a local license ends, such as `2026-12-30T12:00:00Z`, or None."""
         return self._hold.until
 
     @property

@@ -64,19 +64,24 @@ def server_urls(text: str) -> tuple[str, ...]:
 
 
 def resolve_urls_and_token(
-    urls: Iterable[str] | str | None, token: str | None
+    urls: Iterable[str] | str | None, token: str | None, *, has_vendor_key: bool = False
 ) -> tuple[tuple[str, ...], str | None]:
     """Resolve the server URLs and the access token from the arguments. Raises InvalidRequest.
 
-    If `urls` is None, fall back to LICRAFT_SERVERS and LICRAFT_TOKEN. A machine that has offline
-    seats needs no servers.
+    If `urls` is None, fall back to LICRAFT_SERVERS and LICRAFT_TOKEN. A client needs no servers if
+    the machine has offline seats, or if it has a vendor key and can thus use local licenses.
     """
     if urls is None:
         urls = os.environ.get("LICRAFT_SERVERS", "").strip()
         token = os.environ.get("LICRAFT_TOKEN") if token is None else token
-        if not urls and not has_offline_seats():
-            raise InvalidRequest("no server specified: pass its URL, or set LICRAFT_SERVERS")
-    return normalize_server_urls(urls) if urls or not has_offline_seats() else (), token
+        if not (urls or has_vendor_key or has_offline_seats()):
+            text = "no server specified: pass its URL, or set LICRAFT_SERVERS"
+            if os.environ.get("LICRAFT_LICENSE"):
+                text += ". LICRAFT_LICENSE is used only by a program that passes `vendor_key`"
+            raise InvalidRequest(text)
+    if not urls and (has_vendor_key or has_offline_seats()):
+        return (), token
+    return normalize_server_urls(urls), token
 
 
 def resolve_ca(verify: Verify) -> Verify:

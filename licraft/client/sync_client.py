@@ -133,9 +133,12 @@ class Client(OfflineMethods, SeatReleaseMethods):
         display: str | None = None,
         client_id: str | None = None,
         proxy: str | None = None,
+        license: str | os.PathLike[str] | None = None,
     ) -> None:
         check_sync_callbacks(call=call)
-        self._urls, token = resolve_urls_and_token(urls, token)
+        self._urls, token = resolve_urls_and_token(
+            urls, token, has_vendor_key=vendor_key is not None
+        )
         self._close_timeout_s = close_timeout_s
         self._closed = False
         self._lock = threading.RLock()
@@ -159,6 +162,7 @@ class Client(OfflineMethods, SeatReleaseMethods):
             project=project,
             display=display,
             client_id=client_id,
+            license=license,
             proxy=os.environ.get("LICRAFT_PROXY", "") if proxy is None else proxy,
         )
         resolve_proxy(proxy)  # Report a bad value now, not at the first checkout.

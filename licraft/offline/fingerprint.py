@@ -31,11 +31,16 @@ RawTraits = Iterator["tuple[str, bytes]"]
 
 def machine_fingerprint() -> list[str]:
     """Return this machine's fingerprint: the hashes of its hardware and system identifiers."""
+    return hash_identifiers(read_identifiers())
+
+
+def read_identifiers() -> list[tuple[str, bytes]]:
+    """Return the kind and value of each of this machine's identifiers, including its host name."""
     found = {"win32": _read_windows_identifiers, "darwin": _read_macos_identifiers}.get(
         sys.platform, read_linux_identifiers
     )()
     name = socket.gethostname().partition(".")[0].lower().encode()
-    return hash_identifiers([("name", name), *found])
+    return [("name", name), *found]
 
 
 def hash_identifiers(found: Iterable[tuple[str, bytes]]) -> list[str]:

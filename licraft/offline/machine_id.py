@@ -12,9 +12,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from functools import cache
 from hashlib import sha256
 
 from licraft.errors import TextError
+from licraft.offline.fingerprint import read_identifiers
 
 PREFIX = "M1"
 MAX_ENTRIES = 8
@@ -37,6 +39,12 @@ _PLACEHOLDERS = (
 )
 """Values that many machines have: an unset /etc/machine-id, and firmware UUIDs never filled in."""
 _ID = re.compile(rf"{PREFIX}((?:[{_ORDER}][0-9A-F]{{8}}){{1,{MAX_ENTRIES}}})([0-9A-F]{{4}})")
+
+
+@cache
+def read_machine_id() -> str:
+    """Return this machine's ID. It is read once, because that starts a process on macOS."""
+    return format_machine_id(read_identifiers())
 
 
 def format_machine_id(identifiers: Iterable[tuple[str, bytes]]) -> str:

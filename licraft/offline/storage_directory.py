@@ -24,11 +24,14 @@ _DEFAULT_STATE_DIRECTORY = ("XDG_STATE_HOME", "~/.local/state")
 
 def offline_directory() -> str:
     """Return the directory of this user's offline seats. LICRAFT_OFFLINE overrides the default."""
-    if given := os.environ.get("LICRAFT_OFFLINE"):
-        return given
+    return os.environ.get("LICRAFT_OFFLINE") or os.path.join(state_directory(), "offline")
+
+
+def state_directory() -> str:
+    """Return the directory in which clients keep this user's state."""
     variable, usual = _STATE_DIRECTORIES.get(sys.platform, _DEFAULT_STATE_DIRECTORY)
     place = os.environ.get(variable) or os.path.expanduser(usual)
-    return os.path.join(place, "licraft", "offline")
+    return os.path.join(place, "licraft")
 
 
 def has_offline_seats() -> bool:

@@ -35,11 +35,11 @@ class TrustedTime(Struct, frozen=True):
     @staticmethod
     def from_wall_clock(clock: Clock) -> TrustedTime:
         """Return the first `TrustedTime` of an offline checkout, taken from the wall clock."""
-        return TrustedTime(clock.wall(), clock.now(), _read_boot_id())
+        return TrustedTime(clock.wall(), clock.now(), read_boot_id())
 
     def advance(self, clock: Clock) -> TrustedTime:
         """Return a `TrustedTime` for the present moment, never earlier than this one."""
-        wall_s, steady_s, boot = clock.wall(), clock.now(), _read_boot_id()
+        wall_s, steady_s, boot = clock.wall(), clock.now(), read_boot_id()
         restarted = steady_s < self.steady_s or boot != self.boot
         least_s = self.seen_s + steady_s - (0.0 if restarted else self.steady_s)
         told_s = wall_s + self.ahead_s
@@ -49,7 +49,8 @@ class TrustedTime(Struct, frozen=True):
         return TrustedTime(seen_s, steady_s, boot, seen_s - wall_s, unsure)
 
 
-def _read_boot_id() -> str:
+def read_boot_id() -> str:
+    """Return the ID of the current boot, or "" if the system has none."""
     try:
         return _BOOT_ID.read_text("ascii").strip()
     except OSError:

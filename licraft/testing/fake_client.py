@@ -171,8 +171,15 @@ class FakeClient(Client):
             taken.set_exception(refusal)
         return taken
 
-    def seat(self, feature: str, *wish: Any, vendor_key: object = None, **options: Any) -> Seat:
-        """Check out a shared seat like `licraft.client.seat`. `vendor_key` is ignored."""
+    def seat(
+        self,
+        feature: str,
+        *wish: Any,
+        vendor_key: object = None,
+        license: object = None,
+        **options: Any,
+    ) -> Seat:
+        """Check out a shared seat like `licraft.client.seat`, without `vendor_key` or `license`."""
         return self.checkout(feature, *wish, **{**options, "shared": True})
 
     def _register_seat(self, seat: Seat, callbacks: SeatCallbacks) -> Seat:

@@ -108,6 +108,7 @@ class Reader:
             hosts.PLACE: str(notes / "hosts"),
             "PWD": str(folder),
             "LICRAFT_OFFLINE": str(notes / "offline"),
+            "XDG_STATE_HOME": str(notes / "state"),
             "PYTHONUNBUFFERED": "1",
             "CFLAGS": "-O0",  # What a page compiles is ready sooner.
             **dict([self.mark.split("=", 1)]),
@@ -121,6 +122,8 @@ class Reader:
         return self
 
     def __exit__(self, *fault: object) -> None:
+        for trial in self._notes.glob("state/licraft/trials/*"):
+            Path(f"/var/tmp/.licraft-trial-{trial.name}").unlink(missing_ok=True)
         try:
             end_marked(self.mark)
             for typed in self._typed:

@@ -1,0 +1,93 @@
+"""The errors of a checkout for which this machine has no usable node-locked or trial license."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+
+from licraft import errors
+from licraft.offline import machine_id
+from licraft.offline.license_files import license_directories
+from licraft.util.text_input import to_safe_line
+
+MAX_MESSAGE_BYTES = 500
+"""The limit of the C client, which applications may have sized their dialogs for."""
+_MAX_PATH_BYTES = 110
+_MAX_NAME_BYTES = 64
+_CAUSES = (
+    *("unsupported", "other_machine", "expired", "not_started", "other_terms", "damaged"),
+    *("other_vendor", "unreadable", "clock_set_back", "trial_not_saved", "trial_ended"),
+    *("pool_license", "other_feature"),
+)
+"""The causes of a problem, starting with the one that most likely explains the failure."""
+
+
+class NotLicensed(errors.NotLicensed, errors.InvalidRequest):
+    """`errors.NotLicensed` for a client without servers, where earlier releases raised
+    InvalidRequest. Applications can catch it as either.
+    """
+
+
+class LicenseProblem(Struct, frozen=True):
+    """Why a file or a code cannot be used. `text` is a predicate whose subject is the `source`.
+
+    If there is a pool, only a problem that `is_relevant` is added to the pool's error.
+    """
+
+    cause: str
+    source: str
+    text: str
+    is_relevant: bool
+    code_id: str = ""
+
+
+def build_not_licensed(
+    features: Sequence[str], problems: Iterable[LicenseProblem]
+) -> errors.NotLicensed:
+    """Return the error for a client without a pool."""
+    ranked = _rank(problems)
+    subject = _shorten(", ".join(features), _MAX_NAME_BYTES)
+    message = _describe(f"no license for {subject}: ", ranked)
+    return NotLicensed(message, "not_licensed", ranked[0].cause if ranked else "no_license")
+
+
+def add_local_problems(error: errors.ClientError, problems: Iterable[LicenseProblem]) -> None:
+    """Extend the pool's error with the problems of licenses that were meant for this checkout."""
+    if ranked := _rank(problem for problem in problems if problem.is_relevant):
+        error.args = (f"{error}; {_describe('on this machine, ', ranked)}",)
+
+
+def _rank(problems: Iterable[LicenseProblem]) -> list[LicenseProblem]:
+    return sorted(problems, key=lambda each: (not each.is_relevant, _CAUSES.index(each.cause)))
+
+
+def _describe(start: str, ranked: Sequence[LicenseProblem]) -> str:
+    """Return as many problems as fit, followed by what to send the vendor."""
+    advice = f". Send the vendor this machine ID: {machine_id.read_machine_id()}"
+    if code_id := next((each.code_id for each in ranked if each.code_id), ""):
+        advice += f" (license ID: {_shorten(code_id, _MAX_NAME_BYTES)})"
+    room = MAX_MESSAGE_BYTES - len(advice.encode())
+    texts = [f"{_shorten_path(each.source)} {each.text}" for each in ranked] or [
+        f"no license file was found. Put one in {_shorten_path(license_directories()[0])}, or set "
+        "LICRAFT_LICENSE to its path, or LICRAFT_SERVERS to a license server"
+    ]
+    first, *rest = dict.fromkeys(texts)
+    message = _shorten(start + first, room)
+    for text in map(to_safe_line, rest):
+        if len(f"{message}; {text}".encode()) > room:
+            break
+        message += f"; {text}"
+    return message + advice
+
+
+def _shorten(text: str, limit: int) -> str:
+    line = to_safe_line(text).encode()
+    return (
+        line.decode() if len(line) <= limit else f"{line[: limit - 3].decode(errors='ignore')}..."
+    )
+
+
+def _shorten_path(path: str) -> str:
+    """Shorten a path at its start, so that the name of the file remains."""
+    return _shorten(path[::-1], _MAX_PATH_BYTES)[::-1]

@@ -1,0 +1,193 @@
+"""Checkouts under a node-locked or trial license, which need no server.
+
+The client's `CheckoutManager` calls this module, instead of a license server, to renew them. Only a
+client with a vendor key imports it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+from collections.abc import Awaitable, Callable, Sequence
+from uuid import uuid4
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from licraft.client._checkout_requests import (
+    Wish,
+    acceptable_seat_counts,
+    requested_seat_counts,
+    required_terms,
+)
+from licraft.client.clock import Clock
+from licraft.client.heartbeats import HeartbeatSchedule
+from licraft.client.held_seats import LOCAL
+from licraft.client.license_terms import RequiredTerms
+from licraft.client.local_codes import LicenseSearch, LocalGrant, to_utc
+from licraft.client.local_errors import LicenseProblem, add_local_problems, build_not_licensed
+from licraft.client.proof import LicenseProofVerifier
+from licraft.client.seats import MAX_TTL_S, HeldCheckout
+from licraft.errors import ClientError, PoolUnavailable
+from licraft.offline import trial_clock
+from licraft.offline.license_files import LicenseSource, list_sources
+from licraft.offline.storage_directory import has_offline_seats
+from licraft.schema.checkouts import Authorization, CheckoutRequest
+from licraft.schema.servers import ServerList
+
+REFRESH_S = 600.0
+"""The interval at which a running application saves its trial record and looks for new files."""
+WARNING_S = 3600.0
+"""How long before the end `on_suspended` is called."""
+_MIN_REFRESH_S = 1.0
+
+
+class _LicenseInUse(Struct):
+    """The code behind a checkout, and when the checkout ends by the client's clock."""
+
+    grant: LocalGrant
+    required: RequiredTerms
+    ends_at: float
+
+
+class LocalLicenseManager:
+    """One client's checkouts under node-locked and trial licenses."""
+
+    def __init__(
+        self,
+        license: str | os.PathLike[str] | None,
+        keys: LicenseProofVerifier,
+        clock: Clock,
+        *,
+        has_pool: bool,
+    ) -> None:
+        self._license = license
+        self._keys = keys
+        self._clock = clock
+        self._has_pool = has_pool
+        self._in_use: dict[str, _LicenseInUse] = {}
+
+    async def check_out(
+        self, request: Wish, fall_back: Callable[[Wish], Awaitable[list[HeldCheckout]]]
+    ) -> list[HeldCheckout]:
+        """Check out the features that are licensed locally, and the rest with `fall_back`."""
+        search: LicenseSearch | None = None
+        grants: dict[str, LocalGrant] = {}
+        counts, now = acceptable_seat_counts(request), self._clock()
+        if sources := list_sources(self._license):
+            search, grants = await asyncio.to_thread(self._search, sources, request)
+        holds: list[HeldCheckout] = []
+        if len(grants) < len(requested_seat_counts(request)):
+            rest = {name: count for name, count in counts.items() if name not in grants}
+            try:
+                holds = await fall_back(replace(request, features=rest) if grants else request)
+            except ClientError as error:
+                problems = list(search.list_problems(list(rest))) if search else []
+                raise self._explain(error, rest, request, problems) from None
+        required = required_terms(request)
+        return [
+            self._create_checkout(_LicenseInUse(grant, required, now + grant.left_s), counts[name])
+            for name, grant in grants.items()
+        ] + holds
+
+    def _search(
+        self, sources: Sequence[LicenseSource], request: Wish
+    ) -> tuple[LicenseSearch, dict[str, LocalGrant]]:
+        search, grants = LicenseSearch(sources, self._keys, required_terms(request)), {}
+        for feature, count in acceptable_seat_counts(request).items():
+            if grant := search.find(feature, count):
+                grants[feature] = grant
+                if isinstance(request, CheckoutRequest):
+                    break  # The other features are alternatives.
+        return search, grants
+
+    def _explain(
+        self,
+        error: ClientError,
+        missing: dict[str, int],
+        request: Wish,
+        problems: list[LicenseProblem],
+    ) -> ClientError:
+        """Return the error to raise after the offline seats and the pool have failed too."""
+        is_about_offline_seats = has_offline_seats() and not any(p.is_relevant for p in problems)
+        if self._has_pool or not isinstance(error, PoolUnavailable) or is_about_offline_seats:
+            add_local_problems(error, problems)
+            return error
+        denial = build_not_licensed(list(missing), problems)
+        if isinstance(request, CheckoutRequest):
+            denial.feature, denial.count = request.feature, request.count
+        return denial
+
+    def _create_checkout(self, use: _LicenseInUse, count: int) -> HeldCheckout:
+        terms, now = use.grant.terms, self._clock()
+        granted = Authorization(
+            terms.id,
+            str(uuid4()),
+            terms.feature,
+            count,
+            "",
+            min(use.ends_at - now, MAX_TTL_S),
+            REFRESH_S,
+            "",
+            ServerList(0, []),
+        )
+        hold = HeldCheckout(granted, LOCAL, now, self._clock)
+        _show_terms(hold, use.grant)
+        is_ending = hold.ttl_s <= WARNING_S  # Then the first renewal, which warns, is due at once.
+        hold.heartbeat_ratio = 0.0 if is_ending else _refresh_interval_s(hold.ttl_s) / hold.ttl_s
+        self._in_use[hold.token] = use
+        return hold
+
+    def release_locks(self, tokens: Sequence[str]) -> None:
+        """Forget the checkouts with these tokens. Local licenses are not counted."""
+        for token in tokens:
+            self._in_use.pop(token, None)
+
+    async def renew(self, home: str, batch: list[HeartbeatSchedule]) -> None:
+        """Save the trial records, switch to licenses that last longer, and warn before the end."""
+        for renewal in batch:
+            hold, now = renewal.hold, self._clock()
+            if (use := self._in_use.get(hold.token)) is None:
+                continue
+            renewal.due_at = now + REFRESH_S
+            if await asyncio.to_thread(self._refresh, use, hold.count, now):
+                _show_terms(hold, use.grant)
+            left_s = max(0.0, use.ends_at - now)
+            hold.heartbeat_ratio = 0.0
+            hold.mark_renewed(now, min(left_s, MAX_TTL_S))
+            if left_s <= WARNING_S:
+                hold.mark_suspended()
+            renewal.due_at = now + _refresh_interval_s(left_s)
+
+    def _refresh(self, use: _LicenseInUse, count: int, now: float) -> bool:
+        """Update `use`, and return whether it has switched to another code."""
+        clocks = trial_clock.read_clocks()
+        if use.grant.record_paths:
+            trial_clock.advance_trial(use.grant.record_paths, clocks)
+        if use.grant.grace_ends_s <= clocks.wall_s:
+            use.ends_at = min(use.ends_at, now)
+        search = LicenseSearch(list_sources(self._license), self._keys, use.required)
+        found = search.find(use.grant.terms.feature, count, trials=False)
+        if found is None or found.terms == use.grant.terms or now + found.left_s <= use.ends_at:
+            return False
+        use.grant, use.ends_at = found, now + found.left_s
+        return True
+
+
+def _refresh_interval_s(left_s: float) -> float:
+    """Return the time until the next renewal. A new license may arrive in the last minute."""
+    due_s = left_s - WARNING_S if left_s > WARNING_S else left_s / 4
+    return max(_MIN_REFRESH_S, min(REFRESH_S, due_s))
+
+
+def _show_terms(hold: HeldCheckout, grant: LocalGrant) -> None:
+    """Set the properties of a checkout that come from its code."""
+    terms, last_day = grant.terms, grant.last_day
+    hold.id, hold.local_model = terms.id, grant.model
+    hold.version, hold.options = terms.version or None, terms.application_options
+    hold.expires = None if last_day is None else str(last_day)
+    today = to_utc(grant.checked_at_s).date()
+    hold.expires_in_days = None if last_day is None else (last_day - today).days
+    end = to_utc(grant.checked_at_s + grant.left_s)
+    hold.until = None if grant.left_s == math.inf else f"{end:%Y-%m-%dT%H:%M:%SZ}"

@@ -1,0 +1,117 @@
+"""Where applications look for node-locked and trial licenses, and how they read the files."""
+
+from __future__ import annotations
+
+import codecs
+import errno
+import os
+import re
+import stat
+import sys
+from collections.abc import Iterator
+from functools import lru_cache
+
+from msgspec import Struct
+
+from licraft.util.pasted_codes import (
+    PREFIX,
+    SIGNATURE_CHARS,
+    expand_long_dashes,
+    find_codes,
+    unwrap_code,
+)
+from licraft.util.text_input import decode_text
+
+MAX_FILE_BYTES = 1024 * 1024
+_SUFFIXES = (".lic", ".lic.txt")
+_CODE = re.compile(rf"{PREFIX}\.[A-Za-z0-9_-]+\.[A-Za-z0-9_-]{{{SIGNATURE_CHARS}}}")
+_QUOTED_PRINTABLE = re.compile(r"=(09|0A|0D|20|2D|2E|5F)")
+"""The escapes that a mail program may put into a code or next to it."""
+_UNICODE_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
+
+
+class LicenseSource(Struct, frozen=True):
+    """A file that may contain licenses, or the application's own `text`.
+
+    `is_named` is false for a file that was only found in a default directory.
+    """
+
+    name: str
+    is_named: bool = True
+    text: str | None = None
+
+
+def license_directories() -> list[str]:
+    """Return the user's and the machine's directory for license files."""
+    if sys.platform == "win32":
+        user = os.environ.get("APPDATA") or os.path.expanduser(r"~\AppData\Roaming")
+        machine = os.environ.get("PROGRAMDATA") or r"C:\ProgramData"
+    elif sys.platform == "darwin":
+        machine = "/Library/Application Support"
+        user = os.path.expanduser(f"~{machine}")
+    else:
+        user, machine = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config"), "/etc"
+    return [os.path.join(parent, "licraft", "licenses") for parent in (user, machine)]
+
+
+def list_sources(license: str | os.PathLike[str] | None) -> list[LicenseSource]:
+    """Return the places to search, in order. `license` is text with codes, or a path."""
+    named = [
+        path.strip().strip('"') for path in os.environ.get("LICRAFT_LICENSE", "").split(os.pathsep)
+    ]
+    sources = []
+    if isinstance(license, str) and f"{PREFIX}." in license:
+        sources.append(LicenseSource("the program's own license", text=license))
+    elif license is not None:
+        named.insert(0, os.fspath(license))
+    for path in filter(None, named):
+        sources += map(LicenseSource, list(_list_license_files(path)) or [path])
+    for directory in license_directories():
+        sources += (LicenseSource(path, is_named=False) for path in _list_license_files(directory))
+    return sources
+
+
+def _list_license_files(directory: str) -> Iterator[str]:
+    try:
+        names = sorted(os.listdir(directory))
+    except (OSError, ValueError):
+        return
+    for name in names:
+        if name.lower().endswith(_SUFFIXES):
+            yield os.path.join(directory, name)
+
+
+def read_codes(source: LicenseSource) -> tuple[tuple[str, ...], ...]:
+    """Return the possible readings of each code in a source. Raises OSError.
+
+    A code that is damaged beyond repair has no readings.
+    """
+    if source.text is not None:
+        return extract_codes(source.text.encode(errors="replace"))
+    return extract_codes(read_regular_file(source.name, MAX_FILE_BYTES))
+
+
+@lru_cache(maxsize=16)
+def extract_codes(content: bytes) -> tuple[tuple[str, ...], ...]:
+    """Return the possible readings of each code in a file, however the file was saved."""
+    text = decode_text(content, "", len(content), "replace")
+    if "\ufffd" in text and not content.startswith(_UNICODE_MARKS):
+        text = content.decode("cp1252", "replace").replace("\r", "\n")
+    # UTF-16 without a byte order mark has a NUL next to every ASCII character.
+    text = _QUOTED_PRINTABLE.sub(lambda found: chr(int(found[1], 16)), text.replace("\0", ""))
+    codes = (map(_CODE.match, expand_long_dashes(unwrap_code(part))) for part in find_codes(text))
+    return tuple(dict.fromkeys(tuple(code[0] for code in readings if code) for readings in codes))
+
+
+def read_regular_file(path: str, limit: int, *, follow_links: bool = True) -> bytes:
+    """Read a file of at most `limit` bytes, without blocking on a FIFO. Raises OSError."""
+    extra = getattr(os, "O_NONBLOCK", 0) | (0 if follow_links else getattr(os, "O_NOFOLLOW", 0))
+    if "\0" in path:
+        raise OSError(errno.EINVAL, "not a valid path")
+    with open(path, "rb", opener=lambda name, flags: os.open(name, flags | extra)) as file:
+        status = os.fstat(file.fileno())
+        if not stat.S_ISREG(status.st_mode):
+            raise OSError(errno.EINVAL, "not a regular file")
+        if status.st_size > limit:
+            raise OSError(errno.EFBIG, f"larger than {limit // 1024} KiB")
+        return file.read(status.st_size)
