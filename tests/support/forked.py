@@ -218,7 +218,7 @@ if __name__ == "__main__":
     from licraft.cli.main import COMMANDS, main
 
     for name in COMMANDS:
-        importlib.import_module(f"licraft.cli.{name}")
+        importlib.import_module(f"licraft.cli.{name.replace('-', '_')}")
     importlib.import_module("licraft.client")
     fork_commands(socket.socket(fileno=int(sys.argv[1])))
     main()
