@@ -60,6 +60,13 @@ from licraft.schema.licenses import (
     LicenseView,
     RefusedView,
 )
+from licraft.schema.named_users import (
+    NamedUserChange,
+    NamedUserCounts,
+    NamedUserRequest,
+    NamedUsersView,
+    NamedUserView,
+)
 from licraft.schema.policies import (
     Doubt,
     PolicyDocument,
@@ -132,6 +139,11 @@ __all__ = [
     "LicenseDocument",
     "LicenseView",
     "Name",
+    "NamedUserChange",
+    "NamedUserCounts",
+    "NamedUserRequest",
+    "NamedUserView",
+    "NamedUsersView",
     "OpenBorrow",
     "OptionSeatsView",
     "PolicyDocument",

@@ -32,7 +32,7 @@ from licraft.server.usage.anonymize import KINDS_WITH_SAFE_TEXT
 _UNREDACTED_ROUTES = ("features", "feature", "feature_changes", "history")
 _ROUTES_WITH_NAMES = (
     *("list_authorizations", "queue", "denials", "check", "rules"),
-    *("offline", "bookings", "asks", "ask"),
+    *("offline", "bookings", "asks", "ask", "named_users"),
 )
 _ANONYMOUS_PARAMETERS = {
     *("name", "feature", "server", "count", "version", "limit", "index"),

@@ -333,6 +333,8 @@ class _FeatureMetrics:
             "licraft_pool_seats_overdrawn", "Overdraft seats in use, beyond the licensed seats"
         )
         uncounted = _feature_gauge("licraft_pool_uncounted", "1 if the license sets no limit")
+        places = _feature_gauge("licraft_pool_named_users_licensed", "Places for named users")
+        assigned = _feature_gauge("licraft_pool_named_users_assigned", "Places that are taken")
         pool_held, state = self._server.admin.pool_held, self._server.state
         expiries = self._server.license_manager.expiry
         for name in features:
@@ -354,13 +356,15 @@ class _FeatureMetrics:
                 licensed.add_metric([name], seats.entitled)
                 in_service.add_metric([name], seats.shown_in_service)
                 unallocated.add_metric([name], seats.free)
+            if counts := self._server.admin.views.count_named_users(name):
+                places.add_metric([name], counts.limit)
+                assigned.add_metric([name], counts.assigned)
             soon = expiries.upcoming_expiry(name)
             if last_day := soon.day if soon else expiries.last_licensed_day(seats):
                 expiry.add_metric([name], _end_of_day_s(last_day))
         yield from (in_use, offline, booked, reserved, overdrawn)
         yield from (licensed, in_service, unallocated, expiry)
-        if uncounted.samples:
-            yield uncounted
+        yield from (metric for metric in (uncounted, places, assigned) if metric.samples)
 
 
 def _feature_gauge(name: str, help: str) -> GaugeMetricFamily:

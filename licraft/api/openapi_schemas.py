@@ -24,6 +24,14 @@ _ENUM_VALUES: dict[str, tuple[str, ...]] = {
 }
 """The values of those fields that will never get new values."""
 
+_NAMED_USER_FIELDS = {
+    "limit": "How many different people the license allows",
+    "assigned": "The places that are taken, including those of removed users until they are free",
+    "user": "The user's name, in lowercase and without a domain",
+    "status": "active, suspended (the license has shrunk) or removed",
+    "free_at": "When a removed user's place becomes free, otherwise null",
+}
+
 FIELD_DESCRIPTIONS = {
     # Names and addresses
     "id": "The id of this checkout, license code, event or borrow",
@@ -347,6 +355,22 @@ _DESCRIPTIONS_BY_TYPE = {
     "CodeView.uncounted": "True if the code sets no limit on seats; `count` is then 0",
     "CodeView.named_users": "How many different people may use the feature, if that is limited",
     "CodeView.reassign_after": "Seconds from a named user's first use until reassignment",
+    "FeatureView.named_users": "The places for named users; omitted if anyone may use the feature",
+    "Check.named_users": "The places for named users; omitted if anyone may use the seats or units",
+    "Check.is_assigned": "Whether the user is an active named user already",
+    "NamedUserRequest.user": "The user's login name; case and domain are ignored",
+    "NamedUserView.assigned_by": "first_use or administrator",
+    "NamedUserView.assigned_at": "When the user got the place",
+    "NamedUserView.first_used_at": "The time of the user's first checkout, or null",
+    "NamedUserView.reassignable_at": "When the vendor's waiting time ends; null if never used",
+    "NamedUserView.in_use": "The user's seats, including offline ones; null if unknown",
+    "NamedUsersView.users": "The named users, in the order of their assignment",
+    "NamedUsersView.reassign_after": "Seconds from a user's first use until reassignment",
+    **{
+        f"{body}.{field}": text
+        for body in ("NamedUserCounts", "NamedUserView", "NamedUsersView", "NamedUserChange")
+        for field, text in _NAMED_USER_FIELDS.items()
+    },
     "ProductView.name": "The product's name",
     "ProductView.cap": "The most seats of the product that may be in use at once; null for no cap",
     "ProductView.level": "The attributes in which programs must agree to be leveled; may be empty",

@@ -34,6 +34,7 @@ FEATURE_COLUMNS: Columns[FeatureView] = {
     "KEPT": count_reserved_seats,
     "IN SERVICE": lambda seats: NO_LIMIT if seats.uncounted else seats.deployed,
     "LICENSED": lambda seats: "uncounted" if seats.uncounted else seats.entitled,
+    "NAMED USERS": lambda seats: _format_named_users(seats) or None,
     "FREE POOL": lambda seats: None if seats.uncounted else seats.free,
     "WAITING": count_waiting_requests,
     "DENIED": lambda seats: seats.denied,
@@ -92,7 +93,8 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     is the number of seats that the license codes grant. Seats that are not retired are IN SERVICE:
     either allocated to a server or in the FREE POOL, from which servers borrow. KEPT counts idle
     seats that are reserved or booked. WAITING counts requests in the whole pool; DENIED counts only
-    those denied by the responding server.
+    those denied by the responding server. NAMED USERS shows how many of the licensed places are
+    assigned.
 
     A second table lists any products that are paid with another feature's seats. Their UNITS are
     part of that feature's seats IN USE, or of those KEPT if they are booked.
@@ -164,11 +166,19 @@ def print_features(
 ) -> None:
     """Print a table of features.
 
-    The KEPT column, which counts reserved and booked seats, is omitted if no feature has any.
+    The columns KEPT (reserved and booked seats) and NAMED USERS are omitted if no feature has any.
     """
-    some_kept = any(map(count_reserved_seats, features))
-    shown = {name: get for name, get in columns.items() if name != "KEPT" or some_kept}
+    shown = {
+        name: get
+        for name, get in columns.items()
+        if name not in ("KEPT", "NAMED USERS") or any(map(get, features))
+    }
     print_table(shown, features, spare)
+
+
+def _format_named_users(seats: FeatureView) -> str:
+    counts = seats.named_users
+    return f"{counts.assigned} of {counts.limit}" if counts else ""
 
 
 def _format_license_status(seats: FeatureView) -> str:
@@ -213,6 +223,7 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
         "license": f"{seats.status}{f', starts {seats.starts}' if seats.starts else ''},"
         f" {f'expires {seats.expires}' if seats.expires else 'never expires'}",
         "seats": f"{count_used_seats(seats)} in use, {total}",
+        "users": f"{_format_named_users(seats)} named users assigned" if seats.named_users else "",
         "free": ", ".join(
             f"{NO_LIMIT if v.uncounted else v.free} for {v.version or 'any'}"
             for v in seats.versions

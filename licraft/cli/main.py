@@ -48,6 +48,7 @@ HELP_SECTIONS = {
     "Licenses and policies": {
         "license": "Request, install, show and verify license files.",
         "policy": "Control who may use which features.",
+        "named-users": "List, assign and remove the named users of a feature.",
         "seats": "Distribute seats among the servers, or retire seats.",
     },
     "Run a pool": {

@@ -34,7 +34,9 @@ from licraft.schema.pool import PoolView
 _MAX_FEATURES_SHOWN = 20
 _SERVER_COLUMNS = select_columns(SERVERS, "SERVER", "ROLE", "STATE", "IN USE", "ALLOCATED", "URL")
 _FEATURE_COLUMNS = select_columns(
-    FEATURES, "FEATURE", "IN USE", "KEPT", "IN SERVICE", "FREE POOL", "WAITING", "EXPIRES", "STATUS"
+    FEATURES,
+    *("FEATURE", "IN USE", "KEPT", "IN SERVICE", "NAMED USERS"),
+    *("FREE POOL", "WAITING", "EXPIRES", "STATUS"),
 )
 
 

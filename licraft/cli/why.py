@@ -28,7 +28,7 @@ from licraft.cli.common.queue_messages import format_queue_position
 from licraft.errors import ClientError
 from licraft.schema.checkout_dry_run import Check, Quote
 from licraft.schema.checkouts import AuthorizationView, ClientInfo, FeatureCount
-from licraft.schema.problems import SEATS_MOVING
+from licraft.schema.problems import NAMED_USERS, SEATS_MOVING
 from licraft.schema.queue import QueuedView, QueueList, QueuePosition
 from licraft.util.user_host_matching import is_same_host, is_same_user
 
@@ -180,6 +180,8 @@ def summarize_availability(check: Check) -> str:
     if quote is not None and check.paid:
         return f"Yes: {_describe_price(check, quote)}."
     if check.granted and (quote or check).uncounted:
+        if check.named_users:
+            return f"Yes: the named users of {check.feature} may use any number of seats."
         return f"Yes: {check.feature} is uncounted, so there is no limit."
     if check.granted:
         unused = check.unused if quote is None else quote.unused
@@ -209,7 +211,20 @@ def suggest_actions(
 ) -> Iterator[tuple[str, str]]:
     """Yield (label, instruction) pairs that suggest what the user or an administrator can do."""
     feature, needed = shlex.quote(check.feature), _needed_seats(check)
+    if counts := check.named_users:
+        places = f"{counts.assigned} of {counts.limit} assigned"
+        if check.is_assigned:
+            places += f", including {requester.user}"
+        elif check.granted:
+            places += f"; a checkout would assign {requester.user}"
+        yield "Named users", places
     match check.reason:
+        case "not_licensed" if check.cause == NAMED_USERS:
+            yield "Who has a place", f"licraft named-users list {shlex.quote(needed.feature)}"
+            yield (
+                "Administrator",
+                "use `licraft named-users add` or `remove`, or add a license code",
+            )
         case "no_seats" if check.cause == SEATS_MOVING:
             yield "What would help", check.help
         case "no_seats" if needed.count > check.in_service:

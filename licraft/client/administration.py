@@ -53,6 +53,7 @@ from licraft.schema.fields import MAX_LICENSE_BYTES
 from licraft.schema.history import History
 from licraft.schema.ldap_groups import LdapGroupList, LdapMemberList, LdapSyncRequest
 from licraft.schema.licenses import CodeRequest, Installed, LicenseDocument, LicensePreview
+from licraft.schema.named_users import NamedUserChange, NamedUserRequest, NamedUsersView
 from licraft.schema.policies import (
     PolicyDocument,
     PolicyInstalled,
@@ -416,6 +417,25 @@ class AsyncAdminMethods(ABC):
         """Revoke an administrator's personal access token."""
         await self._send_mutating_request("DELETE", build_path("administrators", name), type(None))
 
+    async def named_users(self, feature: str, index: int = 0) -> NamedUsersView:
+        """List the named users of a feature."""
+        path = with_log_index(build_path("features", feature, "named-users"), index)
+        return await self._send_request("GET", path, NamedUsersView)
+
+    async def add_named_user(self, feature: str, user: str) -> NamedUserChange:
+        """Assign a named user, or undo a removal. Raises LimitReached if no place is free."""
+        path = build_path("features", feature, "named-users")
+        return await self._send_mutating_request(
+            "POST", path, NamedUserChange, NamedUserRequest(user)
+        )
+
+    async def remove_named_user(self, feature: str, user: str) -> NamedUserChange:
+        """Remove a named user, whose checkouts end at their next heartbeat."""
+        path = build_path("features", feature, "named-users", "remove")
+        return await self._send_mutating_request(
+            "POST", path, NamedUserChange, NamedUserRequest(user)
+        )
+
     async def lead(self, server: str) -> LeaderAnswer:
         """Transfer leadership to `server`, and wait until it is the leader."""
         return await self._send_mutating_request(
@@ -683,6 +703,9 @@ class AdminMethods(ABC):
     administrators = make_blocking(AsyncAdminMethods.administrators)
     add_administrator = make_blocking(AsyncAdminMethods.add_administrator)
     remove_administrator = make_blocking(AsyncAdminMethods.remove_administrator)
+    named_users = make_blocking(AsyncAdminMethods.named_users)
+    add_named_user = make_blocking(AsyncAdminMethods.add_named_user)
+    remove_named_user = make_blocking(AsyncAdminMethods.remove_named_user)
     lead = make_blocking(AsyncAdminMethods.lead)
     add_server = make_blocking(AsyncAdminMethods.add_server)
     remove_server = make_blocking(AsyncAdminMethods.remove_server)

@@ -30,6 +30,8 @@ class NamedUser:
     seats."""
     is_suspended: bool = False
     """Whether the license has shrunk, so that it has no room for this user."""
+    by_administrator: bool = False
+    """Whether an administrator assigned the place before the user's first checkout."""
 
     @property
     def is_removed(self) -> bool:
@@ -40,6 +42,11 @@ class NamedUser:
     def is_active(self) -> bool:
         """Whether the user may check out seats."""
         return not (self.free_at_s or self.is_suspended)
+
+    @property
+    def status(self) -> str:
+        """The word for the user's state in the audit log and the HTTP API."""
+        return "removed" if self.is_removed else "suspended" if self.is_suspended else "active"
 
 
 @dataclass(slots=True)

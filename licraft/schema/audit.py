@@ -65,6 +65,7 @@ class AuditView(Struct):
 _ACTION = re.compile(r"[a-z ]+?(?= \w+=|\Z)")
 _SETTINGS = ("ttl_s", "shown_as", "contacts", "public", "public_names", "muted", "mail_to")
 _HOLDER = r"(?P<count>\d+) of (?P<feature>.*?), (?P<holder>.*)"
+_NAMED_USER = r"feature=(?P<feature>.*?) user=(?P<user>.*)"
 
 _PARAMS = {
     "install_license": r"license=number (?P<sequence>\d+) of (?P<codes>\d+) codes",
@@ -72,6 +73,8 @@ _PARAMS = {
     "sync_ldap_groups": r"accepted=(?P<accepted>.*)",
     "add_administrator": r"name=(?P<name>.*) role=(?P<role>\w+)",
     "remove_administrator": r"name=(?P<name>.*)",
+    "assign_user": _NAMED_USER,
+    "remove_user": _NAMED_USER,
     "remove_authorization": rf"id=.* holder={_HOLDER}",
     "serve_first": rf"id=.* who={_HOLDER}",
     "end_kept": r"id=(?P<id>.*) feature=(?P<feature>.*) why=written off\Z",

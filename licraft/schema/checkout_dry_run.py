@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET, Struct, UnsetType
 
 from licraft.schema.checkouts import AuthorizationView, FeatureCount
+from licraft.schema.named_users import NamedUserCounts
 
 
 class Quote(Struct):
@@ -45,6 +46,9 @@ class Check(Struct):
     `in_service` and `holders` refer to the units. `unused` always counts seats of the product.
 
     `uncounted` means that neither the license nor the policy limits these seats or units.
+
+    If the seats or units are licensed to `named_users`, `is_assigned` says whether the user is an
+    active one already.
     """
 
     feature: str
@@ -70,3 +74,5 @@ class Check(Struct):
     paid: FeatureCount | UnsetType = UNSET
     alternatives: list[Quote] | UnsetType = UNSET
     uncounted: bool | UnsetType = UNSET
+    named_users: NamedUserCounts | UnsetType = UNSET
+    is_assigned: bool | UnsetType = UNSET

@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from licraft.schema.checkouts import WaitingFor
 from licraft.schema.fields import MAX_COUNT
+from licraft.schema.named_users import NamedUserCounts
 from licraft.schema.servers import ServerName
 
 
@@ -179,6 +180,7 @@ class FeatureView(Struct):
     wanted: int = 0  # seats requested by the waiting requests that are not held back
     by_options: list[OptionSeatsView] = []  # empty unless the codes have different options
     uncounted: bool | UnsetType = UNSET  # true if the license sets no limit, otherwise omitted
+    named_users: NamedUserCounts | UnsetType = UNSET  # omitted unless the license names users
     # The rest is omitted unless the feature has a part in a price code.
     leveled: int | UnsetType = UNSET  # the part of both `in_use` and `commuters` that groups hold
     products: list[ProductView] | UnsetType = UNSET

@@ -15,6 +15,7 @@ from licraft.server.admin.dry_run import CheckoutDryRun
 from licraft.server.admin.event_subscriptions import EventSubscriptions
 from licraft.server.admin.feature_deltas import FeatureChangeFeed
 from licraft.server.admin.largest_holders import LargestHolders
+from licraft.server.admin.named_user_lists import NamedUserHandlers
 from licraft.server.admin.policy_preview import PolicyPreviewer
 from licraft.server.admin.pool_queue import PoolQueue
 from licraft.server.admin.process_control import ProcessControl
@@ -332,4 +333,5 @@ class AdminComponents:
         self.settings_restorer = SettingsRestorer(context, changes)
         self.relay = RequestRelay(context)
         self.process_control = ProcessControl(context, lease, changes)
+        self.named_users = NamedUserHandlers(context, views, changes)
         self.administrators = AdministratorRegistry(context, changes)

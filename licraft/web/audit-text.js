@@ -30,6 +30,8 @@ const ACTIONS = {
   set_pool: describeSettings,
   add_administrator: ({ name, role }) => name && `created a token for ${name} (${roleLabel(role)})`,
   remove_administrator: ({ name }) => name && `revoked the token of ${name}`,
+  assign_user: ({ feature, user }) => user && `added ${user} to the named users of ${feature}`,
+  remove_user: ({ feature, user }) => user && `removed ${user} from the named users of ${feature}`,
   remove_authorization: ({ count: number, feature, holder }) =>
     holder ? `revoked ${formatSeats(number, feature)} from ${holder}` : "revoked a checkout of an unknown holder",
   serve_first: ({ feature, holder }) => holder && `moved ${holder} to the front of the queue for ${feature}`,

@@ -10,6 +10,7 @@ import { HistoryChart } from "./history-chart.js";
 import { Holders, useHolders } from "./holders.js";
 import { html } from "./library.js";
 import { openLicenseDialog } from "./license-dialog.js";
+import { NamedUsers } from "./named-users.js";
 import { FeatureRules } from "./policy.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { Bookings, OfflineSeats, useBookings, useOffline } from "./pool-held-seats.js";
@@ -29,6 +30,7 @@ export function FeatureDetails({ seats }) {
   // The URL may name a product that this feature pays for. Then only its holders are listed.
   const selected = rowOf(view.value.feature) === name ? view.value.feature : name;
   return html`<${ProductTable} seats=${seats} selected=${selected} />
+  ${seats.named_users && canSeeNames() && html`<${NamedUsers} seats=${seats} />`}
   <div class="open" tabindex="-1">
     <div class="side wanting">
       <${FeatureQueue} name=${name} />

@@ -7,6 +7,7 @@ import { Filters } from "./filters.js";
 import { formatCount, formatExpiry, formatList, formatNumber } from "./format.js";
 import { UnresponsiveLink } from "./holders.js";
 import { batch, html, signal } from "./library.js";
+import { formatPlaces } from "./named-users.js";
 import { updateView, view } from "./router.js";
 import { currentSearch } from "./search.js";
 import { SeatBar, Sparkline } from "./seat-bar.js";
@@ -173,6 +174,7 @@ function StatusNotes({ seats }) {
     }
     ${seats.over > 0 && html`<li class="wait">${seats.over} over the license</li>`}
     ${seats.overdrawn > 0 && html`<li class="wait">${seats.overdrawn} in overdraft</li>`}
+    ${seats.named_users && html`<li class=${seats.named_users.assigned > seats.named_users.limit ? "wait" : "soft"}>${formatPlaces(seats.named_users)}</li>`}
     ${seats.reserved > 0 && html`<li class="soft">${seats.reserved} reserved</li>`}
     ${seats.booked > 0 && html`<li class="soft">${seats.booked} booked</li>`}
     ${offlineSeats(seats) > 0 && html`<li class="soft">${offlineSeats(seats)} offline</li>`}

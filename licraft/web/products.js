@@ -53,6 +53,10 @@ export const priceTerms = ({ cap, level = [], add_up: addUp }) =>
 
 /** Describe a license code: `5 seats of cad`, or for a price code `sim at 25 units per seat`. */
 export function describeCode(code, withFeature = true) {
+  if (code.named_users) {
+    const seats = code.uncounted ? "" : ` sharing ${formatCount(code.count, "seat")}`;
+    return `${formatCount(code.named_users, "named user")}${seats}${withFeature ? ` of ${code.feature}` : ""}`;
+  }
   if (code.uncounted) return withFeature ? `uncounted seats of ${code.feature}` : "Uncounted seats";
   return code.paid_with ? `${code.feature} at ${formatPrice(code)}` : describeSeats(code, withFeature);
 }

@@ -63,6 +63,7 @@ from licraft.schema.licenses import (
     LicensePreview,
     LicenseView,
 )
+from licraft.schema.named_users import NamedUserChange, NamedUsersView
 from licraft.schema.notifications import NoticeList
 from licraft.schema.offline import (
     OfflineList,
@@ -202,6 +203,9 @@ class FakeLicenseServer:
             feature_changes=stub_component(changes_since=FeatureChanges),
             administrators=stub_component(
                 list_administrators=AdministratorList, add=AdministratorToken
+            ),
+            named_users=stub_component(
+                list_users=NamedUsersView, assign=NamedUserChange, remove=NamedUserChange
             ),
             release_requests=stub_component(create=Ask, list_active=AskList),
             self_release=stub_component(release=OwnSeat, list_own_seats=OwnSeatList),

@@ -31,6 +31,7 @@ from licraft.core.commands import (
 )
 from licraft.core.events import Event
 from licraft.core.license import LicenseFile
+from licraft.core.named_user_commands import AssignUser, RemoveUser
 from licraft.core.policy import PolicyFile
 from licraft.core.price_schedules import current_prices
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
@@ -127,6 +128,11 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
     if isinstance(command, AddAdministrator | RemoveAdministrator):
         known = state.administrators.get(command.name)
         return {"role": known.role if known else ""}
+    if isinstance(command, AssignUser | RemoveUser):
+        listed = state.named_users.get(command.feature)
+        users = listed.users if listed else {}
+        user = users.get(command.user)
+        return {"status": user.status if user else "", "assigned": str(len(users))}
     if isinstance(command, SetClock):
         return {"clock": _format_pool_time(state)}
     feature = getattr(command, "feature", None)

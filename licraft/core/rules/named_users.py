@@ -23,7 +23,7 @@ from licraft.core.state import PoolState
 @rule_for(AssignUser)
 def assign_user(state: PoolState, command: AssignUser, events: list[Event]) -> CommandOutcome:
     """Give a user a free place, or the one that the user had before a removal."""
-    outcome = _take_place(state, command.feature, command.user)
+    outcome = _take_place(state, command.feature, command.user, by_administrator=True)
     if outcome is DONE:
         names = state.named_users[command.feature]
         if (user := names.users[command.user]).is_removed:
@@ -53,7 +53,9 @@ def record_first_use(
     return DONE
 
 
-def _take_place(state: PoolState, feature: str, name: str) -> CommandOutcome:
+def _take_place(
+    state: PoolState, feature: str, name: str, *, by_administrator: bool = False
+) -> CommandOutcome:
     names = state.named_users.get(feature)
     if names is None or not names.limit:
         return refused_outcome(DenialCode.NOT_LICENSED)
@@ -62,7 +64,7 @@ def _take_place(state: PoolState, feature: str, name: str) -> CommandOutcome:
     if name not in names.users:
         if not names.has_room:
             return refused_outcome(DenialCode.LIMIT_REACHED, len(names.users))
-        names.users[name] = NamedUser(state.time_s)
+        names.users[name] = NamedUser(state.time_s, by_administrator=by_administrator)
     return DONE
 
 

@@ -15,6 +15,7 @@ from licraft.core.allocation_table import FeatureSeats
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import CodeStatus
+from licraft.core.named_users import user_key
 from licraft.core.pool_held_seats import HoldPurpose
 from licraft.core.state import ServerStatus
 from licraft.schema.checkout_dry_run import Check, Quote
@@ -116,6 +117,11 @@ class CheckoutDryRun:
                 check = await self._simulate(request, ways, client)
         if isinstance(check, Check):
             check.contact = self._context.state.contact_for(feature)
+            counted = check.paid.feature if check.paid else feature
+            if counts := self._views.count_named_users(counted):
+                listed = self._context.state.named_users[counted].users.get(user_key(user))
+                check.named_users = counts
+                check.is_assigned = listed is not None and listed.is_active
         return check
 
     async def _simulate(

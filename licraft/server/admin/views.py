@@ -10,7 +10,7 @@ from datetime import date
 from operator import itemgetter
 from typing import cast
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from licraft import __version__
@@ -34,6 +34,7 @@ from licraft.schema.features import (
     VersionView,
 )
 from licraft.schema.licenses import ConflictView, LicenseDocument, LicenseView, RefusedView
+from licraft.schema.named_users import NamedUserCounts
 from licraft.schema.policies import PolicyDocument, RuleList
 from licraft.schema.pool import PoolInstanceView, PoolView
 from licraft.schema.problems import Problem
@@ -313,10 +314,16 @@ class PoolViews:
             versions=self._build_version_views(seats, used),
             by_options=self._build_option_views(seats.feature),
             uncounted=seats.is_unlimited or UNSET,
+            named_users=self.count_named_users(seats.feature),
             leveled=seats.leveled if products else UNSET,
             products=products or UNSET,
             prices=self.products.list_prices(seats.feature) or UNSET,
         )
+
+    def count_named_users(self, feature: str) -> NamedUserCounts | UnsetType:
+        """Return a feature's licensed and assigned places, if it is licensed to named users."""
+        names = self._context.state.named_users.get(feature)
+        return NamedUserCounts(names.limit, len(names.users)) if names and names.limit else UNSET
 
     def _build_option_views(self, feature: str) -> list[OptionSeatsView]:
         """List a feature's seats by their options, if its license codes differ in those."""

@@ -1,0 +1,89 @@
+"""Routes that list, assign and remove the named users of a feature.
+
+The user is named in the body, because a client may have claimed a name that cannot be in a path.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from licraft.api.access import AccessLevel
+from licraft.api.route_declaration import Route, RouteWithBody
+from licraft.api.routes.common import FEATURE, INDEX, NOT_COMMITTED, wrap_with_log_index_wait
+from licraft.core.command_outcomes import DenialCode
+from licraft.schema.named_users import NamedUserChange, NamedUserRequest, NamedUsersView
+
+ROUTES: tuple[Route, ...] = (
+    Route(
+        name="named_users",
+        method="GET",
+        path="/v1/features/{name}/named-users",
+        access=AccessLevel.ANY,
+        summary="List the named users of a feature",
+        handler=wrap_with_log_index_wait(
+            lambda server, parameters: server.admin.named_users.list_users(parameters["name"])
+        ),
+        responses={200: NamedUsersView},
+        problems={404: (DenialCode.UNKNOWN_FEATURE,), 503: (DenialCode.NO_QUORUM,)},
+        parameters=(FEATURE, INDEX),
+    ),
+    RouteWithBody(
+        name="add_named_user",
+        method="POST",
+        path="/v1/features/{name}/named-users",
+        access=AccessLevel.ADMIN,
+        summary="Assign a named user, or undo the user's removal",
+        handler=lambda server, body, parameters: server.admin.named_users.assign(
+            parameters["name"], body
+        ),
+        request=NamedUserRequest,
+        responses={200: NamedUserChange},
+        problems={
+            403: (DenialCode.LIMIT_REACHED,),
+            404: (DenialCode.UNKNOWN_FEATURE,),
+            409: (DenialCode.INVALID_REQUEST,),
+            **NOT_COMMITTED,
+        },
+        parameters=(FEATURE,),
+    ),
+    RouteWithBody(
+        name="remove_named_user",
+        method="POST",
+        path="/v1/features/{name}/named-users/remove",
+        access=AccessLevel.ADMIN,
+        summary="Remove a named user, and end the user's checkouts",
+        handler=lambda server, body, parameters: server.admin.named_users.remove(
+            parameters["name"], body
+        ),
+        request=NamedUserRequest,
+        responses={200: NamedUserChange},
+        problems={
+            404: (DenialCode.UNKNOWN_FEATURE, DenialCode.NOT_FOUND),
+            409: (DenialCode.INVALID_REQUEST,),
+            **NOT_COMMITTED,
+        },
+        parameters=(FEATURE,),
+    ),
+)
+
+_LIST = {"feature": "cad", "limit": 10, "assigned": 1, "index": 812}
+EXAMPLES: dict[str, Any] = {
+    "NamedUserRequest": {"user": "ann"},
+    "NamedUserChange": {**_LIST, "user": "ann", "status": "active", "free_at": None},
+    "NamedUsersView": {
+        **_LIST,
+        "reassign_after": 86400,
+        "users": [
+            {
+                "user": "ann",
+                "status": "active",
+                "assigned_by": "first_use",
+                "assigned_at": "2026-11-21T12:00:00Z",
+                "first_used_at": "2026-11-21T12:00:00Z",
+                "reassignable_at": "2026-11-22T12:00:00Z",
+                "free_at": None,
+                "in_use": 1,
+            }
+        ],
+    },
+}

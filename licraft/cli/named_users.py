@@ -1,0 +1,128 @@
+"""`licraft named-users`: list, assign and remove the people who may use a feature."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import click
+
+from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.output import Columns, print_json, print_table, wrap_to_terminal
+from licraft.schema.named_users import NamedUserChange, NamedUsersView, NamedUserView
+from licraft.util.value_parsing import format_duration
+
+_COLUMNS: Columns[NamedUserView] = {
+    "USER": lambda each: each.user,
+    "STATUS": lambda each: each.status,
+    "IN USE": lambda each: "?" if each.in_use is None else each.in_use,
+    "ASSIGNED BY": lambda each: each.assigned_by.replace("_", " "),
+    "ASSIGNED": lambda each: each.assigned_at,
+    "REASSIGNABLE": lambda each: each.free_at or each.reassignable_at or "now (never used)",
+}
+
+
+@click.group("named-users")
+def named_users() -> None:
+    """List, assign and remove the named users of a feature.
+
+    A named-user license has a number of places. A user takes one at the first checkout, or when an
+    administrator assigns it. Names are compared without case and domain. They are claimed by
+    clients, not proved.
+    """
+
+
+@named_users.command("list")
+@click.argument("feature", required=False)
+@pool_options
+def list_(pool: PoolOptions, feature: str | None) -> None:
+    """List the named users of one feature, or of all features.
+
+    IN USE counts the user's seats, including offline ones. REASSIGNABLE is when a removed user's
+    place becomes free. For other users, it is when the vendor's waiting time ends. A user is
+    suspended if the license has shrunk and no longer has room.
+
+    \b
+    licraft named-users list
+    licraft named-users list cad --json
+    """
+    with pool.create_client() as client:
+        names = [feature] if feature else [f.feature for f in client.features() if f.named_users]
+        lists = [client.named_users(name) for name in names]
+    if pool.as_json:
+        print_json({"features": lists})
+        return
+    if not lists:
+        click.echo("no feature is licensed to named users")
+    for number, found in enumerate(lists):
+        if number:
+            click.echo()
+        click.echo(wrap_to_terminal(_summarize_list(found)))
+        if found.users:
+            print_table(_COLUMNS, found.users, ("ASSIGNED", "ASSIGNED BY"))
+
+
+def _summarize_list(found: NamedUsersView) -> str:
+    if not found.limit:
+        kept = ", so this list is not enforced" if found.users else ""
+        return f"{found.feature} has no valid license code for named users{kept}"
+    text = f"{found.feature}: {found.assigned} of {found.limit} named users assigned"
+    if found.reassign_after:
+        text += f", reassignable {format_duration(found.reassign_after)} after first use"
+    return text
+
+
+@named_users.command()
+@click.argument("feature")
+@click.argument("users", metavar="USER...", nargs=-1, required=True)
+@pool_options
+def add(pool: PoolOptions, feature: str, users: tuple[str, ...]) -> None:
+    """Assign places to users, or undo their removal (administrator).
+
+    \b
+    licraft named-users add cad ann bob
+    """
+    with pool.create_client() as client:
+        _change_each(pool, users, lambda user: client.add_named_user(feature, user))
+
+
+@named_users.command()
+@click.argument("feature")
+@click.argument("users", metavar="USER...", nargs=-1, required=True)
+@pool_options
+def remove(pool: PoolOptions, feature: str, users: tuple[str, ...]) -> None:
+    """Remove users, and end their checkouts (administrator).
+
+    A place that was never used is free at once. Any other place stays taken until the user's seats
+    have expired and the vendor's waiting time is over.
+
+    \b
+    licraft named-users remove cad bob
+    """
+    with pool.create_client() as client:
+        _change_each(pool, users, lambda user: client.remove_named_user(feature, user))
+
+
+def _change_each(
+    pool: PoolOptions, users: Sequence[str], change: Callable[[str], NamedUserChange]
+) -> None:
+    """Change one user after another. If one fails, the earlier changes are still reported."""
+    done = []
+    try:
+        for user in users:
+            done.append(change(user))
+            if not pool.as_json:
+                click.echo(wrap_to_terminal(_describe_change(done[-1])))
+    finally:
+        if pool.as_json and done:
+            print_json({"changes": done})
+
+
+def _describe_change(change: NamedUserChange) -> str:
+    if change.status == "removed":
+        when = f"becomes free at {change.free_at}" if change.free_at else "is free"
+        return f"removed {change.user} from {change.feature}: the place {when}"
+    suspended = ", but is suspended" if change.status == "suspended" else ""
+    return (
+        f"{change.user} is a named user of {change.feature}{suspended}: {change.assigned} of "
+        f"{change.limit} assigned"
+    )

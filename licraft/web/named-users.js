@@ -1,0 +1,124 @@
+// The named users of a feature: who has a place, and dialogs that assign and remove users.
+
+import { apiRequest, canChange } from "./api.js";
+import { now } from "./clock.js";
+import { ChangeForm, openDialog } from "./dialog.js";
+import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
+import { html, useMemo, useState } from "./library.js";
+import { LoadStatus, useResource } from "./polling.js";
+import { Table } from "./table.js";
+
+const FILTER_ABOVE = 10;
+
+const pathOf = (feature) => `v1/features/${encodeURIComponent(feature)}/named-users`;
+const assign = (feature, user) => apiRequest(pathOf(feature), { method: "POST", body: { user } });
+
+/** Format a feature's `named_users`: `2 of 10 named users`. */
+export const formatPlaces = ({ assigned, limit }) => `${formatNumber(assigned)} of ${formatCount(limit, "named user")}`;
+
+export function NamedUsers({ seats: { feature, named_users: places } }) {
+  const [sort, setSort] = useState("user");
+  const [search, setSearch] = useState("");
+  const resource = useResource(pathOf(feature), ({ kind }) => kind === "administration" || kind === "license");
+  const { users = [], reassign_after: waitS } = resource.result ?? {};
+  const rows = useMemo(
+    () => users.filter(({ user }) => user.includes(search.trim().toLowerCase())).map((each) => ({ ...each, id: each.user })),
+    [resource.result, search],
+  );
+  const all = useMemo(() => columns(feature), [feature, canChange()]);
+  return html`<div class="named">
+    <div class="title">
+      <h3>Named users</h3>
+      ${
+        (users.length > FILTER_ABOVE || search) &&
+        html`<input
+          type="search"
+          placeholder="Filter by user"
+          aria-label=${`Filter the named users of ${feature}`}
+          value=${search}
+          onInput=${(event) => setSearch(event.target.value)}
+        />`
+      }
+      ${canChange() && html`<button aria-label=${`Add a named user of ${feature}`} onClick=${() => openAddDialog(feature)}>Add</button>`}
+    </div>
+    ${rows.length > 0 && html`<${Table} label=${`Named users of ${feature}`} columns=${all} rows=${rows} sort=${sort} onSort=${setSort} />`}
+    <${LoadStatus} resource=${resource} what="the named users" />
+    <p class="soft small">
+      ${formatPlaces(places)} assigned. ${places.assigned < places.limit && "A new user takes a free place at the first checkout. "}
+      ${waitS > 0 && `A place can be reassigned ${formatDuration(waitS)} after its first use.`}
+    </p>
+  </div>`;
+}
+
+function statusText({ status, free_at: freeAt, in_use: inUse, first_used_at: firstUsedAt }) {
+  if (status === "removed") return `Removed, free at ${formatTime(freeAt)}`;
+  if (status === "suspended") return "Suspended: over the limit";
+  if (inUse) return `Using ${formatCount(inUse, "seat")}`;
+  if (!firstUsedAt) return "Never used";
+  return inUse === null ? "Use unknown" : "Not in use";
+}
+
+const isWaiting = ({ reassignable_at: time }) => Date.parse(time) > now();
+
+function columns(feature) {
+  const actions = (row) =>
+    row.status === "removed"
+      ? html`<button aria-label=${`Restore ${row.user}`} onClick=${() => openAddDialog(feature, row.user)}>Restore</button>`
+      : html`<button aria-label=${`Remove ${row.user}`} onClick=${() => openRemoveDialog(feature, row)}>Remove</button>`;
+  return [
+    { title: "User", kind: "text", value: (row) => row.user, cell: ({ user }) => html`<b title=${user}>${user}</b>` },
+    {
+      title: "Status",
+      kind: "wraps",
+      value: statusText,
+      cell: (row) => html`<span class=${row.status !== "active" && "wait"}>${statusText(row)}</span>`,
+    },
+    {
+      title: "Assigned",
+      kind: "wide",
+      value: (row) => row.assigned_at,
+      cell: (row) => `${formatTime(row.assigned_at)}, ${row.assigned_by === "first_use" ? "at first use" : "by an administrator"}`,
+    },
+    {
+      title: "Reassignable",
+      kind: "wide",
+      value: (row) => row.free_at ?? row.reassignable_at ?? "",
+      cell: (row) => (row.free_at || isWaiting(row) ? formatTime(row.free_at ?? row.reassignable_at) : "Now"),
+    },
+    canChange() && { title: "Actions", kind: "number does", cell: actions },
+  ].filter(Boolean);
+}
+
+function openAddDialog(feature, removedUser = "") {
+  const onConfirm = async ({ user: field }) => {
+    const { user, status } = await assign(feature, field.value);
+    return { message: `${user} is a named user of ${feature}${status === "suspended" ? ", but is suspended" : ""}.` };
+  };
+  openDialog(
+    () => html`<${ChangeForm} title=${`Add a named user of ${feature}`} submitLabel="Add" onConfirm=${onConfirm}>
+      <label>User name<input name="user" defaultValue=${removedUser} maxlength="256" required autocomplete="off" autofocus /></label>
+      <p class="soft small">Enter the login name. Case and domain are ignored.</p>
+    <//>`,
+  );
+}
+
+function openRemoveDialog(feature, row) {
+  const { user, first_used_at: firstUsedAt } = row;
+  const onConfirm = async () => {
+    const { free_at: freeAt } = await apiRequest(`${pathOf(feature)}/remove`, { method: "POST", body: { user } });
+    const message = `Removed ${user} from ${feature}. The place ${freeAt ? `becomes free at ${formatTime(freeAt)}` : "is free"}.`;
+    return { message, undo: () => assign(feature, user) };
+  };
+  const until = isWaiting(row) ? `at least until ${formatTime(row.reassignable_at)}` : "until those seats have expired";
+  openDialog(
+    () => html`<${ChangeForm} title=${`Remove ${user} from ${feature}?`} submitLabel="Remove" dangerous onConfirm=${onConfirm}>
+      <p>
+        ${
+          firstUsedAt
+            ? `This user's applications lose their seats at their next heartbeat. The place stays taken ${until}.`
+            : "This user has never used the feature, so the place is free immediately."
+        }
+      </p>
+    <//>`,
+  );
+}
