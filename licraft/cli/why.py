@@ -211,20 +211,8 @@ def suggest_actions(
 ) -> Iterator[tuple[str, str]]:
     """Yield (label, instruction) pairs that suggest what the user or an administrator can do."""
     feature, needed = shlex.quote(check.feature), _needed_seats(check)
-    if counts := check.named_users:
-        places = f"{counts.assigned} of {counts.limit} assigned"
-        if check.is_assigned:
-            places += f", including {requester.user}"
-        elif check.granted:
-            places += f"; a checkout would assign {requester.user}"
-        yield "Named users", places
+    yield from _describe_named_users(check, requester.user)
     match check.reason:
-        case "not_licensed" if check.cause == NAMED_USERS:
-            yield "Who has a place", f"licraft named-users list {shlex.quote(needed.feature)}"
-            yield (
-                "Administrator",
-                "use `licraft named-users add` or `remove`, or add a license code",
-            )
         case "no_seats" if check.cause == SEATS_MOVING:
             yield "What would help", check.help
         case "no_seats" if needed.count > check.in_service:
@@ -234,7 +222,7 @@ def suggest_actions(
             yield from _suggest_while_all_in_use(check, requester, feature, releasable)
         case "unknown_feature":
             yield "All features", "licraft features"
-        case "not_licensed":
+        case "not_licensed" if check.cause != NAMED_USERS:
             yield "What is licensed", f"licraft features {feature}"
             yield "Administrator", "add a license code: licraft license add-code CODE"
         case "excluded":
@@ -249,6 +237,21 @@ def suggest_actions(
         yield from _suggest_releasing_own_seats(releasable)
     if check.contact and not check.granted:
         yield "Contact", check.contact
+
+
+def _describe_named_users(check: Check, user: str) -> Iterator[tuple[str, str]]:
+    """Yield the state of the places, if the seats or units are licensed to named users."""
+    if not check.named_users:
+        return
+    places = f"{check.named_users.assigned} of {check.named_users.limit} assigned"
+    if check.is_assigned:
+        places += f", including {user}"
+    elif check.granted:
+        places += f"; a checkout would assign {user}"
+    yield "Named users", places
+    if check.cause == NAMED_USERS:
+        feature = shlex.quote(_needed_seats(check).feature)
+        yield "Who has a place", f"licraft named-users list {feature}"
 
 
 def _count_held(check: Check, holder: AuthorizationView) -> int:

@@ -1,0 +1,56 @@
+"""The web UI lists, adds and removes the named users of a feature."""
+
+import pytest
+from support.processes import ServerPool
+
+from licraft.licensing.codes import make_code
+from page.browser import missing
+from page.helpers import XSS_NAME, accessibility_problems, click_buttons, feature_row
+
+if reason := missing():  # No browser is installed. The gate installs one, and fails on a skip.
+    pytest.skip(reason, allow_module_level=True)
+
+from playwright.sync_api import expect
+
+pytestmark = pytest.mark.gate
+
+ODD_NAME = f"../{XSS_NAME}"
+
+
+@pytest.fixture(scope="module")
+def pool(tmp_path_factory):
+    pool = ServerPool(tmp_path_factory.mktemp("named") / "pool", 1, lease_s=2.0, ttl_s=600.0)
+    try:
+        pool.start()
+        pool.wait_ready()
+        code = make_code(pool.vendor, feature="cad", named_users=2)
+        assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
+        assert pool.checkout("alpha", "cad", 3, client={"user": ODD_NAME}).status == 201
+        yield pool
+    finally:
+        pool.close()
+
+
+def test_an_administrator_adds_and_removes_users(open_ui):
+    page = open_ui("#/feature/cad")
+    cad, dialog = feature_row(page, "cad"), page.get_by_role("dialog")
+    rows = cad.locator(".named tbody tr")
+
+    def add(user):
+        click_buttons(page, "Add a named user of cad")
+        dialog.get_by_label("User name").fill(user)
+        dialog.get_by_role("button", name="Add").click()
+
+    expect(rows.get_by_role("cell")).to_contain_text([ODD_NAME, "Using 3 seats", "at first use"])
+    add("ACME\\Bob")
+    expect(rows.last.get_by_role("cell")).to_contain_text(["bob", "Never used", "administrator"])
+    expect(cad.locator(".notes")).to_have_text("2 of 2 named users")
+    assert accessibility_problems(page) == []
+    click_buttons(page, f"Remove {ODD_NAME}", "Remove")
+    expect(rows.filter(has_text=ODD_NAME)).to_contain_text("Removed, free at")
+    add("cy")
+    expect(dialog.get_by_role("alert")).to_contain_text("no free place for cy")
+    dialog.get_by_role("button", name="Cancel").click()
+    click_buttons(page, f"Restore {ODD_NAME}", "Add")
+    expect(rows.filter(has_text="Removed")).to_have_count(0)
+    expect(page.locator(".events")).to_contain_text("added bob to the named users of cad")
