@@ -7,6 +7,7 @@ from licraft.api.metrics import render_metrics
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.named_users import NamedUserCounts, NamedUserRequest
 from licraft.schema.offline import OfflineRequest
+from licraft.server.consensus.admin_identity import REQUESTER, AdminRequester
 from licraft.testing import InProcessPool
 
 
@@ -100,6 +101,7 @@ async def test_a_refused_change_names_the_cause(pool, change, feature, user, sta
 async def test_changes_are_audited(pool):
     async with pool:
         await install(pool, sign(pool, named_users=1))
+        REQUESTER.set(AdminRequester("admin 3f2a91bc", "10.0.0.7"))
         await add(pool, "ann lee")
         await remove(pool, "ann lee")
         *_, added, removed = pool.server("beta").admin.views.list_audit_records(0).records
@@ -124,7 +126,7 @@ async def test_without_a_quorum_the_list_can_be_read_but_not_changed(pool):
         await install(pool, sign(pool, named_users=2))
         await add(pool, "ann")
         for name in ("alpha", "gamma"):
-            await pool.kill(name)
+            pool.crash(name)
         await pool.advance(12.0)
         assert (await add(pool, "bob")).code == (await remove(pool, "ann")).code == "no_quorum"
         assert {name: each.in_use for name, each in (await users(pool)).items()} == {"ann": None}
