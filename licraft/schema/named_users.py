@@ -17,11 +17,6 @@ class NamedUserCounts(Struct):
     limit: int
     assigned: int
 
-    @property
-    def free(self) -> int:
-        """The places that can be assigned now."""
-        return max(0, self.limit - self.assigned)
-
 
 class NamedUserView(Struct):
     """One named user of a feature. Times are on the pool clock."""
@@ -53,7 +48,7 @@ class NamedUsersView(Struct):
 class NamedUserRequest(Struct, forbid_unknown_fields=True):
     """A request to assign or remove a named user."""
 
-    user: Annotated[str, Meta(min_length=1, max_length=256)]
+    user: Annotated[str, Meta(max_length=256)]
 
 
 class NamedUserChange(Struct):

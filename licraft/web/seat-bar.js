@@ -11,7 +11,7 @@ const MAX_LABELED_SERVERS = 4;
  * reserved seats belong to no particular server, so they are spread evenly over all idle seats.
  */
 export function SeatBar({ seats }) {
-  if (seats.uncounted) return html`<div class="bar soft">Uncounted: no limit</div>`;
+  if (seats.uncounted) return html`<div class="bar soft">${seats.named_users ? "Any number of seats for named users" : "Uncounted: no limit"}</div>`;
   const servers = Object.entries(seats.servers).filter(([, share]) => share.allocated);
   const parts = servers.map(
     ([name, share]) => `${name} ${share.in_use} of ${share.allocated} in use`,

@@ -121,6 +121,17 @@ async def test_a_dry_run_reports_the_places_of_the_units_and_takes_none(pool):
             assert check.named_users == NamedUserCounts(2, 1)
 
 
+async def test_use_is_known_again_when_a_failed_leaders_checkouts_have_expired(pool):
+    async with pool:
+        await install(pool, sign(pool, named_users=1))
+        await pool.checkout(pool.leader, request_for("ann"))
+        pool.crash(pool.leader)
+        await pool.advance(5.0)
+        assert (await users(pool, pool.leader))["ann"].in_use is None
+        await pool.advance(30.0)
+        assert (await users(pool, pool.leader))["ann"].in_use == 0
+
+
 async def test_without_a_quorum_the_list_can_be_read_but_not_changed(pool):
     async with pool:
         await install(pool, sign(pool, named_users=2))

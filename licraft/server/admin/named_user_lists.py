@@ -52,7 +52,9 @@ class NamedUserHandlers:
         for kept in state.kept.values():
             if kept.feature == feature and kept.purpose is HoldPurpose.OFFLINE:
                 in_use[user_key(kept.client.user)] += (kept.product or kept).count
-        idle = None if checkouts.truncated or None in checkouts.as_of.values() else 0
+        # The checkouts of a down server have all expired once its seats are reclaimed.
+        silent = {name for name, time in checkouts.as_of.items() if time is None}
+        idle = None if checkouts.truncated or silent.difference(state.reclaimable_servers()) else 0
         names = state.named_users.get(feature, NamedUserList())
         free_times = _find_free_times(state, feature)
         users = [
