@@ -76,7 +76,7 @@ class EventKind(str, Enum):
 class SeatChange(Struct, omit_defaults=True, frozen=True, gc=False):
     """The number of seats of a feature before and after a change.
 
-    `UNCOUNTED_SEATS` stands for no limit. `uncounted` says that there is none after the change.
+    One billion stands for no limit. `uncounted` says that there is none after the change.
     """
 
     before: int = 0

@@ -71,8 +71,9 @@ async def test_a_place_becomes_free_at_the_time_that_the_removal_names(pool):
 
 async def test_offline_seats_count_as_use_and_delay_the_free_time(pool):
     async with pool:
-        await install(pool, sign(pool, named_users=1, reassign_after=0))
-        request = OfflineRequest("cad", "lap1", ["id.1234"], 1, client=ClientInfo(user="Ann"))
+        price = sign(pool, feature="mesh", paid_with="cad", price=5)
+        await install(pool, sign(pool, named_users=1, reassign_after=0), price)
+        request = OfflineRequest("mesh", "lap1", ["id.1234"], 1, client=ClientInfo(user="Ann"))
         _, seat = await pool.server("beta").take_offline(request)
         assert (await remove(pool, "ann")).free_at >= seat.until
         assert (await users(pool))["ann"].in_use == 1

@@ -51,7 +51,7 @@ class NamedUserHandlers:
                 in_use[user_key(each.client.user)] += (each.product or each).count
         for kept in state.kept.values():
             if kept.feature == feature and kept.purpose is HoldPurpose.OFFLINE:
-                in_use[user_key(kept.client.user)] += (kept.product or kept).count
+                in_use[user_key(kept.client.user)] += kept.requested_count
         # The checkouts of a down server have all expired once its seats are reclaimed.
         silent = {name for name, time in checkouts.as_of.items() if time is None}
         idle = None if checkouts.truncated or silent.difference(state.reclaimable_servers()) else 0
