@@ -97,7 +97,7 @@ def test_trusted_time_matches_python(reader, monkeypatch):
     for before, boot, steady_s, ahead_s, off_s in product(
         boots, boots, (20, 1030), (0, 700), offsets
     ):
-        monkeypatch.setattr(trusted_time, "_read_boot_id", boot.__str__)
+        monkeypatch.setattr(trusted_time, "read_boot_id", boot.__str__)
         clock = SimpleNamespace(wall=float(seen_s + off_s).__float__, now=steady_s.__float__)
         now = trusted_time.TrustedTime(seen_s, 1000, before, ahead_s).advance(clock)
         lines.append(f"{seen_s} 1000 {before}- {ahead_s} {seen_s + off_s} {steady_s} {boot}-")

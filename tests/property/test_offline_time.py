@@ -60,7 +60,7 @@ def test_no_seat_is_used_when_the_pool_has_it_back(names_starts, lasts_s, steps)
     free_s = _earliest_safe_release_time_s(pool, int(WALL_S) + lasts_s)
     passed_s = 0.0
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(trusted_time, "_read_boot_id", machine.boot)
+        patch.setattr(trusted_time, "read_boot_id", machine.boot)
         moment = TrustedTime.from_wall_clock(machine)
         ticket = Ticket("id", "cad", 1, "", "", "", [], int(WALL_S), int(WALL_S) + lasts_s)
         seat = SavedSeat(ticket, moment.seen_s, moment)

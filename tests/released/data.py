@@ -210,7 +210,7 @@ def machine(folder: Path, wall_s: float) -> Iterator[None]:
         # Quotas make some responses depend on the user, so it is the same as in the recordings.
         mock.patch.dict(os.environ, {"LICRAFT_OFFLINE": str(folder), "LOGNAME": "root"}),
         mock.patch("licraft.offline.saved_seats.machine_fingerprint", return_value=MACHINE),
-        mock.patch("licraft.offline.trusted_time._read_boot_id", return_value=f"at {wall_s}"),
+        mock.patch("licraft.offline.trusted_time.read_boot_id", return_value=f"at {wall_s}"),
         mock.patch.object(
             OfflineSeatStore, "__init__", lambda files, _=None: prepare(files, clock)
         ),

@@ -22,7 +22,7 @@ def clock_fixture(monkeypatch):
             self.boots += 1
 
     clock = Machine()
-    monkeypatch.setattr(trusted_time, "_read_boot_id", lambda: str(clock.boots))
+    monkeypatch.setattr(trusted_time, "read_boot_id", lambda: str(clock.boots))
     return clock
 
 
@@ -62,7 +62,7 @@ def test_clock_that_lost_its_time_is_reported(clock):
 
 
 def test_without_a_boot_id_the_later_time_applies(clock, monkeypatch):
-    monkeypatch.setattr(trusted_time, "_read_boot_id", lambda: "")
+    monkeypatch.setattr(trusted_time, "read_boot_id", lambda: "")
     moment = TrustedTime.from_wall_clock(clock)
     clock.advance(HOUR_S)
     clock.set_wall(clock.wall() - DAY_S)

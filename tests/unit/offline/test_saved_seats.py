@@ -31,7 +31,7 @@ MACHINE = ["aaaaaa", "bbbbbb", "cccccc"]
 
 @pytest.fixture(name="clock")
 def clock_fixture(monkeypatch):
-    monkeypatch.setattr(trusted_time, "_read_boot_id", lambda: "1")
+    monkeypatch.setattr(trusted_time, "read_boot_id", lambda: "1")
     return ManualClock()
 
 
