@@ -93,7 +93,7 @@ def remove(pool: PoolOptions, feature: str, users: tuple[str, ...]) -> None:
     """Remove users, and end their checkouts (administrator).
 
     A place that was never used is free at once. Any other place stays taken until the user's seats
-    have expired and the vendor's waiting time is over.
+    have expired and the vendor's waiting time has passed.
 
     \b
     licraft named-users remove cad bob
