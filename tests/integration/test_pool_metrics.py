@@ -12,6 +12,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.processes import ServerPool, wait_for
 from support.token_pool import run_token_pool
 
+from licraft.licensing.codes import make_code
+
 pytest_plugins = ["support.pool_fixtures"]
 CONFIG = Path(__file__).resolve().parents[2] / "config"
 RULES = CONFIG / "prometheus"
@@ -83,8 +85,10 @@ def test_metrics_require_a_token(calm):
 
 @pytest.fixture(scope="module")
 def all_metrics(tmp_path_factory):
-    """The metrics of a leader whose license has products, which are all that there are."""
+    """The metrics of a leader with products and named users, which are all that there are."""
     with run_token_pool(tmp_path_factory.mktemp("tokens") / "pool") as pool:
+        code = make_code(pool.vendor, feature="paint", named_users=1)
+        assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
         return scrape(pool, "alpha")
 
 
