@@ -8,7 +8,7 @@
    sent. One global lock guards all shared state. It is never held during a network request or an
    application callback.
 
-   -DLICRAFT_OPENSSL or -DLICRAFT_SODIUM   verify license proofs, and support offline seats
+   -DLICRAFT_OPENSSL or -DLICRAFT_SODIUM   support proofs, offline seats and local licenses
    -DLICRAFT_LOAD_CURL                     load libcurl at run time, and need it only for HTTPS
    -DLICRAFT_NO_CURL                       plain HTTP only; on Windows, same as -DLICRAFT_WINHTTP
    -DLICRAFT_WINHTTP                       use WinHTTP and Schannel instead of libcurl
@@ -58,6 +58,7 @@
 #define MAX_RESPONSE (4 << 20)
 #define DAY_S 86400.0
 #define MAX_TTL_S (366 * DAY_S)
+#define FOREVER_S 1e18
 #define BATCH_SEATS 500
 #define BATCH_BYTES (128 * 1024)
 #define MAX_IDLE_TRANSPORTS 4
@@ -415,6 +416,9 @@ static double json_number(const char *value, double otherwise) {
     return negative ? -number : number;
 }
 
+/* The result of `read_regular_file`. */
+enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_ACCESS, READ_FAILED };
+
 #if defined _WIN32
 
 /* ---- Windows: clock, locking, threads, user and host names ---- */
@@ -570,17 +574,44 @@ static void add_host(struct text *text) {
     add_wide(text, GetComputerNameExW(ComputerNamePhysicalDnsHostname, name, &size) ? name : L"");
 }
 
-/* ---- Windows: files and clocks for offline seats. posix_files.c documents each function. ---- */
+/* ---- Windows: files and clocks. posix_files.c documents each function. ---- */
 
+#define SLASH "\\"
+#define PATH_SEPARATOR ";"
 #define FILETIME_1970 116444736000000000ULL
 
 static uint64_t ticks_of(FILETIME time) {
     return ((uint64_t)time.dwHighDateTime << 32 | time.dwLowDateTime) - FILETIME_1970;
 }
 
-static void add_offline_directory(struct text *text) {
-    if (add_variable(text, "LOCALAPPDATA")) add(text, "\\licraft\\offline");
-    else if (add_variable(text, "USERPROFILE")) add(text, "\\AppData\\Local\\licraft\\offline");
+static int add_user_directory(struct text *text, const char *variable, const char *usual) {
+    if (add_variable(text, variable)) return 1;
+    return add_variable(text, "USERPROFILE") ? add(text, usual), 1 : 0;
+}
+
+static void add_state_path(struct text *text, const char *name) {
+    if (add_user_directory(text, "LOCALAPPDATA", "\\AppData\\Local"))
+        add(text, "\\licraft\\"), add(text, name);
+}
+
+static void add_license_directory(struct text *text, int is_machine_wide) {
+    if (is_machine_wide && !add_variable(text, "PROGRAMDATA")) add(text, "C:\\ProgramData");
+    if (is_machine_wide || add_user_directory(text, "APPDATA", "\\AppData\\Roaming"))
+        add(text, "\\licraft\\licenses");
+}
+
+/* shell32 is loaded at run time, so that applications need not link with it. */
+static void add_machine_trial_prefix(struct text *text) {
+    typedef HRESULT(WINAPI * folder_finder)(HWND, int, HANDLE, DWORD, wchar_t *);
+    const int csidl_common_appdata = 0x23;
+    HMODULE library = LoadLibraryExW(L"shell32.dll", NULL, LOAD_LIBRARY_SEARCH_SYSTEM32);
+    FARPROC found = library ? GetProcAddress(library, "SHGetFolderPathW") : NULL;
+    folder_finder find = (folder_finder)(void (*)(void))found;
+    wchar_t path[MAX_PATH];
+    add_wide(text,
+             find && !find(NULL, csidl_common_appdata, NULL, 0, path) ? path : L"C:\\ProgramData");
+    add(text, "\\licraft\\trials\\");
+    if (library) FreeLibrary(library);
 }
 
 static void list_directory(const char *path, struct text *names) {
@@ -606,18 +637,57 @@ static HANDLE open_file(const char *path, DWORD access, DWORD how) {
     return file == INVALID_HANDLE_VALUE ? NULL : file;
 }
 
-static int read_file(const char *path, struct text *into) {
+static int read_to_end(HANDLE file, size_t limit, struct text *into) {
     char chunk[4096];
-    HANDLE file = open_file(path, GENERIC_READ, OPEN_EXISTING);
     DWORD size = 0;
     int good = 0;
     add(into, "");
     while (file && !into->failed &&
-           (good = into->size < MAX_RESPONSE && ReadFile(file, chunk, sizeof chunk, &size, NULL)) &&
-           size)
+           (good = into->size < limit && ReadFile(file, chunk, sizeof chunk, &size, NULL)) && size)
         add_bytes(into, chunk, size);
-    if (file) CloseHandle(file);
     return good && !into->failed;
+}
+
+static int read_file(const char *path, struct text *into) {
+    HANDLE file = open_file(path, GENERIC_READ, OPEN_EXISTING);
+    int good = read_to_end(file, MAX_RESPONSE, into);
+    if (file) CloseHandle(file);
+    return good;
+}
+
+static enum read_result read_regular_file(const char *path, size_t limit, int follows_links,
+                                          struct text *into) {
+    wchar_t named[PATH_SIZE];
+    BY_HANDLE_FILE_INFORMATION about;
+    HANDLE file = CreateFileW(
+        wide(path, named), GENERIC_READ, FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE,
+        NULL, OPEN_EXISTING,
+        FILE_FLAG_BACKUP_SEMANTICS | (follows_links ? 0 : FILE_FLAG_OPEN_REPARSE_POINT), NULL);
+    if (file == INVALID_HANDLE_VALUE) {
+        DWORD error = GetLastError();
+        if (error == ERROR_FILE_NOT_FOUND || error == ERROR_PATH_NOT_FOUND) return NO_FILE;
+        return error == ERROR_ACCESS_DENIED ? NO_ACCESS : READ_FAILED;
+    }
+    enum read_result result = GetFileType(file) != FILE_TYPE_DISK                 ? NOT_REGULAR
+                              : !GetFileInformationByHandle(file, &about)         ? READ_FAILED
+                              : about.dwFileAttributes & FILE_ATTRIBUTE_DIRECTORY ? A_DIRECTORY
+                              : about.nFileSizeHigh || about.nFileSizeLow > limit ? TOO_LARGE
+                              : read_to_end(file, limit + 1, into)                ? WAS_READ
+                                                                                  : READ_FAILED;
+    CloseHandle(file);
+    return result;
+}
+
+static int replace_public_file(const char *path, const char *temporary, const char *text) {
+    wchar_t old_name[PATH_SIZE], new_name[PATH_SIZE];
+    HANDLE file = open_file(temporary, GENERIC_WRITE, CREATE_NEW);
+    DWORD size = (DWORD)strlen(text), written = 0;
+    if (!file) return 0;
+    int good = WriteFile(file, text, size, &written, NULL) && written == size;
+    wide(temporary, old_name), wide(path, new_name);
+    good = CloseHandle(file) && good && MoveFileExW(old_name, new_name, MOVEFILE_REPLACE_EXISTING);
+    if (!good) DeleteFileW(old_name);
+    return good;
 }
 
 static int write_file(const char *path, const char *bytes, size_t size) {
@@ -940,24 +1010,50 @@ static void add_host(struct text *text) {
     add(text, gethostname(name, sizeof name - 1) ? "" : name);
 }
 
-/* ---- Linux and macOS: files and clocks for offline seats ---- */
+/* ---- Linux and macOS: files and clocks for offline seats and local licenses ---- */
 
 #include <dirent.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 
-/* Append the default directory for this user's offline seats, if there is one. */
-static void add_offline_directory(struct text *text) {
+#define SLASH "/"
+#define PATH_SEPARATOR ":"
+
+/* Append the user's directory that an XDG variable names, or its default below the home directory.
+   macOS has one directory for all purposes. Returns 0 if the user has no home directory. */
+static int add_user_directory(struct text *text, const char *variable, const char *usual) {
 #if defined __APPLE__
-    const char *below = "/Library/Application Support/licraft/offline";
+    (void)variable, usual = "/Library/Application Support";
 #else
-    const char *below = "/.local/state/licraft/offline";
-    if (add_variable(text, "XDG_STATE_HOME")) {
-        add(text, "/licraft/offline");
-        return;
-    }
+    if (add_variable(text, variable)) return 1;
 #endif
-    if (add_variable(text, "HOME") || add_passwd_field(text, 1)) add(text, below);
+    return add_variable(text, "HOME") || add_passwd_field(text, 1) ? add(text, usual), 1 : 0;
+}
+
+/* Append the path of `name` in the directory for this user's state, if there is one. */
+static void add_state_path(struct text *text, const char *name) {
+    if (add_user_directory(text, "XDG_STATE_HOME", "/.local/state"))
+        add(text, "/licraft/"), add(text, name);
+}
+
+/* Append the user's or the machine's directory for license files, if there is one. */
+static void add_license_directory(struct text *text, int is_machine_wide) {
+#if defined __APPLE__
+    if (is_machine_wide) add(text, "/Library/Application Support");
+#else
+    if (is_machine_wide) add(text, "/etc");
+#endif
+    if (is_machine_wide || add_user_directory(text, "XDG_CONFIG_HOME", "/.config"))
+        add(text, "/licraft/licenses");
+}
+
+/* Append the start of the path of a machine-wide trial record, which no variable may redirect. */
+static void add_machine_trial_prefix(struct text *text) {
+#if defined __APPLE__
+    add(text, "/Users/Shared/.licraft-trial-");
+#else
+    add(text, "/var/tmp/.licraft-trial-");
+#endif
 }
 
 /* Append the names of a directory's entries, each NUL-terminated. */
@@ -968,17 +1064,52 @@ static void list_directory(const char *path, struct text *names) {
     if (directory) closedir(directory);
 }
 
-/* Append the contents of a file. Returns 0 if it is unreadable or too large. */
-static int read_file(const char *path, struct text *into) {
+/* Append the rest of an open file. Returns 0 if that fails, or if it has `limit` bytes or more. */
+static int read_to_end(int file, size_t limit, struct text *into) {
     char chunk[4096];
-    int file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     ssize_t size = -1;
     add(into, "");
-    while (file >= 0 && into->size < MAX_RESPONSE && (size = read(file, chunk, sizeof chunk)) > 0 &&
+    while (file >= 0 && into->size < limit && (size = read(file, chunk, sizeof chunk)) > 0 &&
            !into->failed)
         add_bytes(into, chunk, (size_t)size);
-    if (file >= 0) close(file);
     return !size && !into->failed;
+}
+
+/* Append the contents of a file. Returns 0 if it is unreadable or too large. */
+static int read_file(const char *path, struct text *into) {
+    int file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    int good = read_to_end(file, MAX_RESPONSE, into);
+    if (file >= 0) close(file);
+    return good;
+}
+
+/* Append the contents of a regular file of at most `limit` bytes. This never blocks on a FIFO. */
+static enum read_result read_regular_file(const char *path, size_t limit, int follows_links,
+                                          struct text *into) {
+    struct stat about;
+    int file =
+        open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY | (follows_links ? 0 : O_NOFOLLOW));
+    if (file < 0) return errno == ENOENT ? NO_FILE : errno == EACCES ? NO_ACCESS : READ_FAILED;
+    enum read_result result = fstat(file, &about)                  ? READ_FAILED
+                              : S_ISDIR(about.st_mode)             ? A_DIRECTORY
+                              : !S_ISREG(about.st_mode)            ? NOT_REGULAR
+                              : about.st_size > (off_t)limit       ? TOO_LARGE
+                              : read_to_end(file, limit + 1, into) ? WAS_READ
+                                                                   : READ_FAILED;
+    close(file);
+    return result;
+}
+
+/* Replace a file that all users can read, by way of the new file `temporary`. There is no fsync,
+   which would make checkouts slow. */
+static int replace_public_file(const char *path, const char *temporary, const char *text) {
+    int file = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0644);
+    if (file < 0) return 0;
+    fchmod(file, 0644); /* whatever the umask */
+    int good = write(file, text, strlen(text)) == (ssize_t)strlen(text);
+    good = !close(file) && good && !rename(temporary, path);
+    if (!good) unlink(temporary);
+    return good;
 }
 
 /* Write and fsync a file that only its owner can read. */
@@ -1118,7 +1249,7 @@ struct seat {
        it certain that the seat has not expired. */
     double confirm_by;
     double idle_after; /* 0 if the pool does not reclaim idle seats */
-    double last_s;     /* how long before an offline seat expires to warn the application */
+    double last_s;     /* how long before a seat without a server ends to warn the application */
     intptr_t *locks;   /* `count` lock files that keep other processes from using an offline seat */
     int license_days;
     char *options; /* JSON, or NULL */
@@ -1141,6 +1272,9 @@ struct seat {
     char request_id[REQUEST_ID_SIZE];
     /* A request for a new proof that got no response, and may have replaced the checkout. */
     char pending_id[NONCE_SIZE], pending_nonce[PROOF_NONCE_SIZE];
+    /* When a local license ends, and when its code's grace period ends on the wall clock. */
+    double ends_at, grace_ends_s;
+    char trial_name[33]; /* the name of a trial's record */
 };
 
 #define MAX_EVENTS 8
@@ -1152,9 +1286,11 @@ struct claim {
     uintptr_t handle;
     uint64_t tag;
     struct seat *seats;
-    int plain;         /* created by licraft_checkout; its only event triggers `on_lost` */
-    int asking;        /* a background job is requesting seats */
-    licraft_error why; /* a nonzero code means that the claim has ended permanently */
+    struct seat *local_seats; /* found for some features, while the others are still requested */
+    int is_first_local;       /* `local_seats` has the first feature */
+    int plain;                /* created by licraft_checkout; its only event triggers `on_lost` */
+    int asking;               /* a background job is requesting seats */
+    licraft_error why;        /* a nonzero code means that the claim has ended permanently */
     int latest, place;
     double idle_since; /* 0 while in use */
     int events, kinds[MAX_EVENTS];
@@ -1217,7 +1353,7 @@ struct client {
     int ca_warning_pending;   /* the application has not yet fetched the event */
     /* The remaining members do not change after the client starts. */
     char *given[SETTINGS];
-    licraft_error unreachable; /* if set, the reason that only offline seats are usable */
+    licraft_error unreachable; /* if set, why no pool can be used */
     char id[NONCE_SIZE];
     char *about, *authorization, *booking, *directory;
     char proxy[URL_SIZE];      /* `http://host:port`, or empty */
@@ -1300,8 +1436,9 @@ static long parse_date(const char *date) {
 /* Format a Unix timestamp like `2026-12-30T12:00:00Z`. `into` must hold 32 bytes. */
 static const char *format_iso_time(double seconds, char *into) {
     long long all = (long long)clamp(0, seconds, 2.5e11);
-    int year = 1970, month = 1, rest = (int)(all % 86400);
-    long day = (long)(all / 86400), begins = 0;
+    long day = (long)(all / 86400);
+    int year = 1970 + (int)(day / 366), month = 1, rest = (int)(all % 86400);
+    long begins = days_since_1970(year, 1, 1);
     for (;;) {
         snprintf(into, 32, "%04d-%02d-01", year + month / 12, month % 12 + 1);
         if (parse_date(into) > day) break;
@@ -1309,6 +1446,13 @@ static const char *format_iso_time(double seconds, char *into) {
     }
     snprintf(into, 32, "%04d-%02d-%02dT%02d:%02d:%02dZ", year % 10000, month % 100,
              (int)((day - begins + 1) % 100), rest / 3600, rest / 60 % 60, rest % 60);
+    return into;
+}
+
+/* Format the day of a Unix timestamp like `2026-12-30`. `into` must hold 32 bytes. */
+static const char *format_date(double seconds, char *into) {
+    format_iso_time(seconds, into);
+    into[10] = 0;
     return into;
 }
 
@@ -4556,6 +4700,13 @@ static void read_license_limits(struct seat *seat, const char *license) {
         (int)clamp(0, json_number(json_member(license, "grace_days"), DEFAULT_GRACE_DAYS), 365);
 }
 
+/* Return whether a code is node-locked or a trial. Such a code never licenses a pool. */
+static int is_local_code(const char *license) {
+    const char *machine = json_member(license, "machine"),
+               *days = json_member(license, "trial_days");
+    return (machine && *machine != 'n') || (days && *days != 'n');
+}
+
 /* Check the terms of a license code against a seat, and the version and options that the
    application requested. Returns a result code and sets `why`. */
 static int check_license_terms(const struct seat *seat, const char *license, const char *version,
@@ -4564,6 +4715,9 @@ static int check_license_terms(const struct seat *seat, const char *license, con
     if (!json_string(json_member(license, "feature"), found, sizeof found) ||
         strcmp(found, seat->feature))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is for another feature");
+    if (is_local_code(license))
+        return set_error(why, LICRAFT_NOT_PROVED,
+                         "its license code is a node-locked or trial code");
     if (!json_string(json_member(license, "pool_key"), found, sizeof found) ||
         strcmp(found, seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is not bound to this pool");
@@ -4758,7 +4912,9 @@ static void lose_seat(struct seat *seat, const char *reason) {
 }
 
 static const char *expiry_reason(const struct seat *seat) {
-    return !seat->home ? "the offline period has expired"
+    return seat->model == TRIAL         ? "the trial has ended"
+           : seat->model == NODE_LOCKED ? "the license has expired"
+           : !seat->home                ? "the offline period has expired"
            : was_suspended(seat) && seat->claim && !seat->claim->plain
                ? "this machine slept, or the program was stopped"
                : "no license server has renewed it in time";
@@ -4810,10 +4966,19 @@ static struct seat *find_seat(struct claim *claim, const char *feature) {
     return seat;
 }
 
+static struct seat *join_seats(struct seat *first, struct seat *second) {
+    struct seat **end = &first;
+    while (*end) end = &(*end)->sibling;
+    *end = second;
+    return first;
+}
+
 /* Attach newly granted seats to a claim, either as its first seats or to replace an expired one. */
 static void add_seats(struct claim *claim, struct seat *seats) {
     struct client *client = claim->client;
-    struct seat *old = find_seat(claim, seats->feature);
+    struct seat *old = find_seat(claim, seats->feature), *local = claim->local_seats;
+    seats = claim->is_first_local ? join_seats(local, seats) : join_seats(seats, local);
+    claim->local_seats = NULL;
     for (struct seat *seat = seats; seat; seat = seat->sibling) {
         seat->claim = claim;
         if (!seat->home) continue;
@@ -4839,6 +5004,7 @@ static void forget_claim(struct claim *claim) {
     *at = claim->next;
     *name = claim->next_named;
     cond_notify_all(&claim->client->changed);
+    free_seats(claim->local_seats);
     free(claim->version);
     free(claim->required);
     free(claim->other_features);
@@ -6125,6 +6291,24 @@ static const char *format_machine_id(const struct id_entries *id, char *into) {
     return into;
 }
 
+/* Return whether the ID in a license and this machine's ID, in standard form, are one machine. More
+   than half of the licensed kinds of identifier must still be present. Network cards do not count
+   among them, but an unchanged card breaks a tie. */
+static int is_licensed_machine(const char *licensed, const char *here) {
+    int score = 0;
+    for (const char *letter = id_letters; *letter; letter++) {
+        int is_listed = 0, is_present = 0;
+        for (const char *at = licensed; (at = strchr(at, '-')); at++) {
+            char entry[ID_ENTRY_SIZE + 2];
+            if (at[1] != *letter || strcspn(at + 1, "-") != ID_ENTRY_SIZE - 1) continue;
+            snprintf(entry, sizeof entry, "%.*s-", ID_ENTRY_SIZE, at);
+            is_listed = 1, is_present |= strstr(here, entry) != NULL;
+        }
+        score += *letter == 'N' ? is_present : 2 * is_present - is_listed;
+    }
+    return score > 0;
+}
+
 
 /* ---- Machine fingerprint: the same hardware traits as in licraft/offline/fingerprint.py ---- */
 
@@ -6316,11 +6500,22 @@ static void find_traits(struct traits *traits, const char *root) {
     system_traits(traits, root);
 }
 
-/* Write this machine's ID into LICRAFT_MACHINE_ID_SIZE bytes. It is empty if that fails. */
+/* Write this machine's ID into LICRAFT_MACHINE_ID_SIZE bytes. It is empty if that fails. The ID is
+   cached, because reading it starts a process on macOS. */
 static const char *find_machine_id(char *into) {
+    static char known[LICRAFT_MACHINE_ID_SIZE];
     struct traits traits;
+    lock();
+    strcpy(into, known);
+    unlock();
+    if (*into) return into;
     find_traits(&traits, "");
-    return format_machine_id(&traits.id, into);
+    format_machine_id(&traits.id, into);
+    lock();
+    /* With only a host name, the process may just have run out of file descriptors. */
+    if (!strchr(into, 'H')) strcpy(known, into);
+    unlock();
+    return into;
 }
 
 /* Return whether more than half of the traits in a ticket match this machine. */
@@ -6953,6 +7148,10 @@ static enum source use_offline(struct client *client, struct acquire_request *ac
     return is_from_pool ? FROM_POOL : FROM_OFFLINE;
 }
 
+static int is_offline(const struct seat *seat) {
+    return !seat->home && seat->model == OFFLINE;
+}
+
 /* Save the current time in a seat's file, and renew the seat if it is due. `copy` holds the seat's
    client, ID and feature. If the file has become unusable, the seat keeps its current expiry. */
 static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
@@ -6967,7 +7166,7 @@ static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
     }
     lock();
     struct seat *seat = find_seat(live_claim(handle), copy->feature);
-    if (seat && !seat->home && check_held(seat)) {
+    if (seat && is_offline(seat) && check_held(seat)) {
         /* A renewal may have come from a license code with other terms. */
         if (!code)
             code =
@@ -6994,7 +7193,8 @@ static void maintain_offline_seats(struct client *client, uintptr_t handle) {
         struct seat copy = {0}, *soonest = NULL;
         lock();
         for (struct seat *seat = find_seat(live_claim(handle), NULL); seat; seat = seat->sibling)
-            if (!seat->home && check_held(seat) && (!soonest || seat->due_at < soonest->due_at))
+            if (is_offline(seat) && check_held(seat) &&
+                (!soonest || seat->due_at < soonest->due_at))
                 soonest = seat;
         double pause = soonest ? soonest->due_at - clock_s() : 0;
         if (soonest)
@@ -7005,6 +7205,742 @@ static void maintain_offline_seats(struct client *client, uintptr_t handle) {
         if (pause > 0) sleep_while_live(client, handle, pause);
         else maintain_offline_seat(handle, &copy, &traits);
     }
+}
+
+
+/* ---- Finding the codes in license files, as in licraft/offline/license_files.py ---- */
+
+#define MAX_LICENSE_BYTES (1024 * 1024)
+#define SIGNATURE_CHARS 86
+#define CODE_START "LIC1.ey" /* a payload starts with `{"` */
+#define LONG_DASH '~'        /* word processors substitute a long dash for one or two hyphens */
+
+/* Return the ASCII character that a Unicode character stands for in a license file, or `?`. The
+   classes are those of licraft/util/pasted_codes.py. */
+static char to_ascii(unsigned letter) {
+    static const struct {
+        unsigned short first, last;
+        char ascii;
+    } ranges[] = {{'\t', '\t', ' '},     {'\v', '\f', ' '},     {'\r', '\r', '\n'},
+                  {0x1c, 0x1f, ' '},     {0x85, 0x85, ' '},     {0xa0, 0xa0, ' '},
+                  {0xad, 0xad, ' '},     {0x34f, 0x34f, ' '},   {0x61c, 0x61c, ' '},
+                  {0x1680, 0x1680, ' '}, {0x180e, 0x180e, ' '}, {0x2000, 0x200f, ' '},
+                  {0x2028, 0x202f, ' '}, {0x205f, 0x206f, ' '}, {0x3000, 0x3000, ' '},
+                  {0xfeff, 0xfeff, ' '}, {0x2010, 0x2012, '-'}, {0x2013, 0x2015, LONG_DASH},
+                  {0x2212, 0x2212, '-'}, {0xfe58, 0xfe58, '-'}, {0xfe63, 0xfe63, '-'},
+                  {0xff0d, 0xff0d, '-'}};
+    if (letter >= ' ' && letter < LONG_DASH) return (char)letter;
+    for (size_t i = 0; i < sizeof ranges / sizeof *ranges; i++)
+        if (letter >= ranges[i].first && letter <= ranges[i].last) return ranges[i].ascii;
+    return letter == '\n' ? '\n' : '?';
+}
+
+/* Convert UTF-8, UTF-16 or Windows-1252 to ASCII, in place. NUL characters are dropped, which also
+   takes care of UTF-32, and of UTF-16 without a byte order mark. */
+static void reduce_to_ascii(struct text *file) {
+    const unsigned char *at = (const unsigned char *)file->data, *end = at + file->size;
+    int is_little = file->size >= 2 && !memcmp(at, "\xff\xfe", 2);
+    int is_big = file->size >= 4 && (!memcmp(at, "\xfe\xff", 2) || !memcmp(at, "\0\0\xfe\xff", 4));
+    char *to = file->data;
+    for (int length; at < end; at += length) {
+        unsigned letter = *at;
+        if ((is_little || is_big) && at + 1 < end) {
+            length = 2, letter = (unsigned)at[is_little] << 8 | at[is_big];
+        } else if ((length = utf8_length((const char *)at)) > 1) {
+            letter &= 0x7fu >> length;
+            for (int i = 1; i < length; i++) letter = letter << 6 | (at[i] & 0x3fu);
+        } else {
+            length = 1, letter = letter == 0x96 || letter == 0x97 ? 0x2013 : letter;
+        }
+        if (letter) *to++ = to_ascii(letter);
+    }
+    *to = 0;
+}
+
+/* Remove the blanks and email quote markers from ASCII text, and undo quoted-printable encoding. */
+static void unwrap_text(char *text) {
+    static const char *const escapes[] = {"09", "0A", "0D", "20", "2D", "2E", "5F", NULL};
+    char *to = text;
+    int is_line_start = 1;
+    for (const char *at = text; *at; at++) {
+        int escape = *at == '=' ? index_of_word(escapes, at + 1, 2) : -1;
+        char letter = escape < 0 ? *at : " \n\n -._"[escape];
+        if (escape >= 0) at += 2;
+        else if (letter == '=' && at[1 + strspn(at + 1, " ")] == '\n') continue;
+        if (letter == ' ' || (is_line_start && strchr(">|", letter))) continue;
+        is_line_start = letter == '\n';
+        if (!is_line_start) *to++ = letter;
+    }
+    *to = 0;
+}
+
+/* Copy the code at the start of unwrapped text as a JSON string, with `dash` for each long dash.
+   The caller frees it. Returns NULL if the code is incomplete. */
+static char *copy_code(const char *at, const char *dash) {
+    struct text code = {0};
+    size_t end = SIZE_MAX;
+    add(&code, "\"LIC1.");
+    for (at += 5; code.size < end && !code.failed; at++) {
+        if (*at == LONG_DASH) add(&code, dash);
+        else if (*at == '.' && end == SIZE_MAX) add(&code, "."), end = code.size + SIGNATURE_CHARS;
+        else if (*at && (strchr("-_", *at) || memchr(base64_digits, *at, 62)))
+            add_bytes(&code, at, 1);
+        else break;
+    }
+    if (code.size != end) return free(code.data), NULL;
+    add(&code, "\"");
+    return code.data;
+}
+
+static int has_license_suffix(const char *name) {
+    char ending[9];
+    size_t length = strlen(name);
+    to_lower(strcpy(ending, name + (length > 8 ? length - 8 : 0)));
+    return !strcmp(ending, ".lic.txt") || (length >= 4 && !strcmp(strchr(ending, 0) - 4, ".lic"));
+}
+
+/* Return the first license file's name after `previous` in a directory listing, or NULL. */
+static const char *next_license_name(const struct text *names, const char *previous) {
+    const char *next = NULL;
+    for (size_t at = 0; names->data && at < names->size; at += strlen(names->data + at) + 1) {
+        const char *name = names->data + at;
+        if (strcmp(name, previous) > 0 && (!next || strcmp(name, next) < 0) &&
+            has_license_suffix(name))
+            next = name;
+    }
+    return next;
+}
+
+
+/* ---- The record of how much of a trial this machine has used ----
+   licraft/offline/trial_clock.py specifies it. All clients on a machine share the records. */
+
+#define TRIAL_NAME_BYTES 16
+#define MAX_RECORD_BYTES 128
+
+/* When a trial started, and how much of it was used at `steady_s` of the boot `boot`. */
+struct trial_record {
+    double start_s, used_s, steady_s;
+    char boot[65]; /* `-` if unknown */
+};
+
+/* Write the name of a trial's record into 33 bytes. `key` is the index of the signing key. */
+static void format_trial_name(const struct client *client, int key, const char *code_id,
+                              const char *machine_id, char *into) {
+    char text[ID_SIZE + 50];
+    unsigned char digest[32];
+    snprintf(text, sizeof text, "licraft trial %.16s %.128s %.9s", client->fingerprints + 17 * key,
+             code_id, *machine_id ? machine_id + 3 : "");
+    sha256_of(text, strlen(text), digest);
+    to_hex(digest, TRIAL_NAME_BYTES, into);
+}
+
+/* Append the path of the user's or the machine's copy of a record, if there is a place for it. */
+static void add_trial_path(struct text *path, const char *name, int is_machine_wide) {
+    if (is_machine_wide) add_machine_trial_prefix(path);
+    else add_state_path(path, "trials" SLASH);
+    if (path->size) add(path, name);
+}
+
+/* Parse the content of a record file. Returns 0 if it is damaged. */
+static int parse_trial_record(const char *text, struct trial_record *record) {
+    char start[16], used[16], steady[16], again[MAX_RECORD_BYTES];
+    if (sscanf(text, "1 %15[" DIGITS "] %15[" DIGITS "] %15[" DIGITS "] %64s", start, used, steady,
+               record->boot) != 4)
+        return 0;
+    record->start_s = json_number(start, 0), record->used_s = json_number(used, 0);
+    record->steady_s = json_number(steady, 0);
+    snprintf(again, sizeof again, "1 %s %s %s %s\n", start, used, steady, record->boot);
+    return !strcmp(text, again);
+}
+
+/* Add a saved copy to `now`, which has the current uptime and boot ID. The time used follows the
+   wall clock, but grows by at least the uptime that has passed. */
+static void merge_trial_record(struct trial_record *now, const struct trial_record *copy,
+                               double now_s) {
+    double passed_s = !strcmp(now->boot, copy->boot) ? max_of(0, now->steady_s - copy->steady_s)
+                      : strcmp(now->boot, "-") && strcmp(copy->boot, "-") ? now->steady_s
+                                                                          : 0;
+    now->start_s = min_of(now->start_s, copy->start_s);
+    now->used_s = max_of(now->used_s, max_of(copy->used_s + passed_s, now_s - copy->start_s));
+}
+
+static int write_trial_record(char *path, const struct trial_record *record) {
+    char line[2 * MAX_RECORD_BYTES], random[NONCE_SIZE], temporary[PATH_SIZE];
+    char *slash = strrchr(path, *SLASH);
+    if (!make_nonce(random) || snprintf(temporary, PATH_SIZE, "%s.%s", path, random) >= PATH_SIZE)
+        return 0;
+    *slash = 0, make_directories(path), *slash = *SLASH;
+    snprintf(line, sizeof line, "1 %.0f %.0f %.0f %s\n", record->start_s, record->used_s,
+             record->steady_s, record->boot);
+    return replace_public_file(path, temporary, line);
+}
+
+/* Start a trial or update its record. Returns 0 if a new record cannot be saved anywhere. */
+static int advance_trial(const char *name, double now_s, struct trial_record *record) {
+    struct text paths[2] = {{0}, {0}};
+    struct clock_reading clocks;
+    int found = 0, written = 0;
+    read_clocks(&clocks);
+    record->start_s = FOREVER_S, record->used_s = 0;
+    record->steady_s = (double)(long long)clocks.steady_s;
+    strcpy(record->boot, *clocks.boot ? clocks.boot : "-");
+    for (int i = 0; i < 2; i++) {
+        struct text content = {0};
+        struct trial_record copy;
+        add_trial_path(&paths[i], name, i);
+        if (paths[i].data && !read_regular_file(paths[i].data, MAX_RECORD_BYTES, 0, &content) &&
+            parse_trial_record(content.data, &copy))
+            merge_trial_record(record, &copy, now_s), found = 1;
+        free(content.data);
+    }
+    if (!found) record->start_s = now_s;
+    for (int i = 0; i < 2; i++) {
+        written |= paths[i].data && write_trial_record(paths[i].data, record);
+        free(paths[i].data);
+    }
+    return found || written;
+}
+
+
+/* ---- Choosing a node-locked or trial code, as in licraft/client/local_codes.py ---- */
+
+#define SOURCE_SIZE 111 /* how much of a path a message shows */
+
+/* Why a file or code cannot be used, starting with what most likely explains a failure. */
+enum cause {
+    NO_CAUSE,
+    UNSUPPORTED,
+    OTHER_MACHINE,
+    EXPIRED,
+    NOT_STARTED,
+    OTHER_TERMS,
+    DAMAGED,
+    OTHER_VENDOR,
+    UNREADABLE,
+    CLOCK_SET_BACK,
+    TRIAL_NOT_SAVED,
+    TRIAL_ENDED,
+    POOL_LICENSE,
+    OTHER_FEATURE,
+    CAUSES
+};
+
+/* A license code that a search has found, or a file that has a problem. */
+struct finding {
+    struct finding *next;
+    char source[SOURCE_SIZE];
+    int is_named;      /* 0 if the file was only found in a default directory */
+    char *code, *json; /* the code as a JSON string, and its unverified fields; NULL for a file */
+    char id[ID_SIZE];  /* set once the signature is verified */
+    int is_tried;
+    enum cause cause;
+    int is_relevant;       /* it was meant for this checkout, so a pool's error mentions it too */
+    licraft_error problem; /* its text is a predicate whose subject is `source` */
+};
+
+/* One checkout's search through the local licenses. */
+struct license_search {
+    struct client *client;
+    const char *version, *required;
+    struct finding *findings, **last;
+};
+
+/* Return a field of a code, or NULL if it is missing or null. */
+static const char *code_field(const struct finding *found, const char *name) {
+    const char *value = json_member(found->json, name);
+    return value && *value != 'n' ? value : NULL;
+}
+
+/* Return a date in a code as days since 1970, or `otherwise`. `text` must hold 16 bytes. */
+static double code_day(const struct finding *found, const char *name, char *text,
+                       double otherwise) {
+    return json_string(code_field(found, name), text, 16) ? (double)parse_date(text) : otherwise;
+}
+
+static int is_code_for(const struct finding *found, const char *feature) {
+    char name[FEATURE_SIZE];
+    return is_local_code(found->json) &&
+           json_string(code_field(found, "feature"), name, sizeof name) && !strcmp(name, feature);
+}
+
+/* Return the index of the vendor's key that signed a code, or -1. */
+static int find_signer(const struct client *client, const char *code) {
+    for (int key = 0; key < client->keys; key++) {
+        char *json = decode_signed(code, client->vendor_keys + 32 * key, 1);
+        if (json) return free(json), key;
+    }
+    return -1;
+}
+
+/* Copy a path into SOURCE_SIZE bytes. A long path loses its start, so the file's name remains. */
+static const char *shorten_path(const char *path, char *into) {
+    int is_long = strlen(path) >= SOURCE_SIZE;
+    if (is_long) path += strlen(path) - (SOURCE_SIZE - 4);
+    while (is_long && (*path & 0xc0) == 0x80) path++;
+    return strcat(strcpy(into, is_long ? "..." : ""), path);
+}
+
+/* Add a finding, with a problem unless `cause` is NO_CAUSE. Returns NULL if out of memory. */
+static struct finding *add_finding(struct license_search *search, const char *source, int is_named,
+                                   enum cause cause, const char *text) {
+    struct finding *found = *search->last = calloc(1, sizeof *found);
+    if (!found) return NULL;
+    search->last = &found->next;
+    shorten_path(source, found->source);
+    found->is_named = found->is_relevant = is_named, found->cause = cause;
+    set_error(&found->problem, 0, "%s", text);
+    return found;
+}
+
+/* Add the codes in the content of a file, which this function overwrites. */
+static void read_codes(struct license_search *search, const char *source, int is_named,
+                       struct text *content) {
+    reduce_to_ascii(content);
+    unwrap_text(content->data);
+    const char *at = strstr(content->data, CODE_START);
+    if (!at)
+        add_finding(search, source, is_named, DAMAGED,
+                    "is damaged or not a license file: it contains no license code");
+    for (; at; at = strstr(at + 1, CODE_START)) {
+        char *code = copy_code(at, "-"), *other = copy_code(at, "--");
+        /* Only the signature tells what a long dash stands for. */
+        if (other && (!code || (strcmp(code, other) && find_signer(search->client, other) >= 0)))
+            free(code), code = other;
+        else free(other);
+        char *json = decode_signed(code, NULL, 0);
+        struct finding *found =
+            add_finding(search, source, is_named, json ? NO_CAUSE : DAMAGED,
+                        "is damaged: a license code in it is incomplete or was changed");
+        if (found && json) found->code = code, found->json = json;
+        else free(code), free(json);
+    }
+}
+
+static void read_license_file(struct license_search *search, const char *path, int is_named) {
+    static const char *const problems[] = {"",
+                                           "does not exist",
+                                           "is a directory without a readable *.lic file",
+                                           "cannot be read: not a regular file",
+                                           "cannot be read: larger than 1024 KiB",
+                                           "cannot be read: Permission denied",
+                                           "cannot be read"};
+    struct text content = {0};
+    enum read_result result = read_regular_file(path, MAX_LICENSE_BYTES, 1, &content);
+    if (result) add_finding(search, path, is_named, UNREADABLE, problems[result]);
+    else read_codes(search, path, is_named, &content);
+    free(content.data);
+}
+
+/* Read the license files in a directory. A path that the user named may also be a file. */
+static void read_license_path(struct license_search *search, const char *path, int is_named) {
+    struct text names = {0};
+    char file[PATH_SIZE];
+    list_directory(path, &names);
+    const char *name = next_license_name(&names, "");
+    if (!name && is_named) read_license_file(search, path, is_named);
+    for (; name; name = next_license_name(&names, name))
+        if (snprintf(file, sizeof file, "%s" SLASH "%s", path, name) < PATH_SIZE)
+            read_license_file(search, file, is_named);
+    free(names.data);
+}
+
+/* Read all local licenses: the `license` setting, $LICRAFT_LICENSE and the default directories. */
+static void begin_search(struct license_search *search, struct client *client, const char *version,
+                         const char *required) {
+    struct text own = {0}, paths = {0};
+    *search = (struct license_search){client, version, required, NULL, &search->findings};
+    if (!client->proves) return;
+    lock();
+    if (client->given[LICENSE]) add(&own, client->given[LICENSE]);
+    unlock();
+    if (own.data && strstr(own.data, "LIC1."))
+        read_codes(search, "the program's own license", 1, &own);
+    else if (own.data && own.size) read_license_path(search, own.data, 1);
+    add_variable(&paths, "LICRAFT_LICENSE");
+    for (char *at = paths.data; at && *(at += strspn(at, PATH_SEPARATOR BLANKS "\""));) {
+        char *path = at, *end = at + strcspn(at, PATH_SEPARATOR);
+        at = *end ? end + 1 : end;
+        while (strchr(BLANKS "\"", end[-1])) end--;
+        *end = 0;
+        read_license_path(search, path, 1);
+    }
+    for (int is_machine_wide = 0; is_machine_wide < 2; is_machine_wide++) {
+        struct text directory = {0};
+        add_license_directory(&directory, is_machine_wide);
+        if (directory.data) read_license_path(search, directory.data, 0);
+        free(directory.data);
+    }
+    free(own.data);
+    free(paths.data);
+}
+
+static void end_search(struct license_search *search) {
+    for (struct finding *found; (found = search->findings); free(found)) {
+        search->findings = found->next;
+        free(found->code);
+        free(found->json);
+    }
+}
+
+/* Verify a code's signature. Returns the index of the key, or -1 after recording the problem. */
+static int verify_code(const struct client *client, struct finding *found) {
+    char vendor[17];
+    int key = find_signer(client, found->code);
+    if (key >= 0) return json_string(code_field(found, "id"), found->id, sizeof found->id), key;
+    json_string(code_field(found, "vendor"), vendor, sizeof vendor);
+    found->cause =
+        strlen(vendor) == 16 && strstr(client->fingerprints, vendor) ? DAMAGED : OTHER_VENDOR;
+    set_error(&found->problem, 0, "%s",
+              found->cause == DAMAGED
+                  ? "is damaged: a license code in it was changed"
+                  : "is from another vendor, or is damaged: this program's vendor did not sign it");
+    return -1;
+}
+
+/* Return whether a code has a field that could be a restriction which this client would ignore. */
+static int has_unknown_fields(const struct finding *found) {
+    static const char *const known[] = {"vendor",  "id",         "feature", "version", "count",
+                                        "starts",  "expires",    "pool",    "options", "grace_days",
+                                        "machine", "trial_days", NULL};
+    for (const char *name = json_first_key(found->json); name; name = json_next_key(name))
+        if (index_of_word(known, name + 1, (size_t)(skip_string(name) - name - 2)) < 0) return 1;
+    return code_field(found, "pool") != NULL;
+}
+
+/* Check the terms of a verified code, whose details are in `seat`. Returns a cause, which is
+   explained in `found->problem`. */
+static enum cause check_local_terms(const struct license_search *search, struct finding *found,
+                                    const struct seat *seat) {
+    licraft_error *why = &found->problem;
+    const char *machine = code_field(found, "machine");
+    char text[OPTION_SIZE], here[LICRAFT_MACHINE_ID_SIZE];
+    double today = (double)current_day(), most = json_number(code_field(found, "count"), FOREVER_S);
+    if (has_unknown_fields(found))
+        return set_error(why, UNSUPPORTED, "needs a newer version of the program");
+    json_string(machine, text, LICRAFT_MACHINE_ID_SIZE);
+    if (machine && !is_licensed_machine(text, find_machine_id(here)))
+        return set_error(why, OTHER_MACHINE, "is for another machine");
+    if (code_day(found, "expires", text, today) < today - TOLERANCE_DAYS)
+        return set_error(why, EXPIRED, "expired on %s", text);
+    if (code_day(found, "starts", text, today) > today + TOLERANCE_DAYS)
+        return set_error(why, NOT_STARTED, "is not valid yet: it starts on %s", text);
+    if (!version_covers(seat->version, search->version))
+        return set_error(why, OTHER_TERMS, "is for version %s, not %s", seat->version,
+                         search->version);
+    if (!has_options(seat->options, search->required, text))
+        return set_error(why, OTHER_TERMS, "does not have %s", text);
+    if ((double)seat->count > most)
+        return set_error(why, OTHER_TERMS, "allows a count of at most %.0f, not %ld", most,
+                         seat->count);
+    return NO_CAUSE;
+}
+
+/* Start or continue the trial that `seat` names, and set `left_s`. Returns a cause, which is
+   explained in `found->problem`. */
+static enum cause use_trial(struct finding *found, struct seat *seat, double now_s,
+                            double *left_s) {
+    licraft_error *why = &found->problem;
+    double days = json_number(code_field(found, "trial_days"), 0);
+    struct trial_record record;
+    char today[32], last_day[32];
+    if (!advance_trial(seat->trial_name, now_s, &record)) {
+        struct text path = {0};
+        add_trial_path(&path, seat->trial_name, 0);
+        set_error(why, 0, "is a trial that cannot start: cannot write %s",
+                  path.data ? path.data : "its record");
+        return free(path.data), TRIAL_NOT_SAVED;
+    }
+    *left_s = days * DAY_S - record.used_s;
+    format_date(now_s, today), format_date(record.start_s + days * DAY_S, last_day);
+    if (*left_s <= 0 && strcmp(last_day, today) <= 0)
+        return set_error(why, TRIAL_ENDED, "is a %.0f-day trial that ended on %s", days, last_day);
+    if (*left_s <= 0)
+        return set_error(why, TRIAL_ENDED, "is a %.0f-day trial that has ended", days);
+    if (now_s < record.start_s + record.used_s - DAY_S)
+        return set_error(
+            why, CLOCK_SET_BACK,
+            "is a trial, and the clock was set back to %s: correct the date to continue", today);
+    if (strcmp(format_date(now_s + *left_s, last_day), seat->expires) < 0 || !*seat->expires) {
+        memcpy(seat->expires, last_day, 11);
+        seat->license_days = (int)(parse_date(last_day) - parse_date(today));
+    }
+    return NO_CAUSE;
+}
+
+/* Return a seat under a code, or NULL after recording why the code does not permit it. */
+static struct seat *use_code(struct license_search *search, struct finding *found,
+                             const struct feature_count *want) {
+    char text[LICRAFT_MACHINE_ID_SIZE];
+    double began = clock_s(), now_s = max_of(0, (double)time(NULL)), left_s = FOREVER_S;
+    int key = verify_code(search->client, found);
+    struct seat *seat = key < 0 ? NULL : calloc(1, sizeof *seat);
+    if (seat) read_license(seat, found->json), read_license_limits(seat, found->json);
+    if (!seat || !seat->options) return free_seats(seat), NULL;
+    seat->client = search->client, seat->count = want->count;
+    seat->model = code_field(found, "trial_days") ? TRIAL : NODE_LOCKED;
+    snprintf(seat->feature, sizeof seat->feature, "%s", want->feature);
+    strcpy(seat->id, found->id);
+    copy_code_signature(found->code, seat->code_signature);
+    found->cause = check_local_terms(search, found, seat);
+    if (!found->cause && seat->model == TRIAL) {
+        format_trial_name(seat->client, key, seat->id, find_machine_id(text), seat->trial_name);
+        found->cause = use_trial(found, seat, now_s, &left_s);
+    }
+    if (found->cause) return free_seats(seat), NULL;
+    seat->grace_ends_s = DAY_S * (code_day(found, "expires", text, FOREVER_S) + TOLERANCE_DAYS +
+                                  seat->grace_days + 1);
+    left_s = min_of(left_s, seat->grace_ends_s - now_s);
+    if (left_s < FOREVER_S) format_iso_time(now_s + left_s, seat->until);
+    seat->ends_at = began + left_s;
+    return seat;
+}
+
+/* Return the untried code to try next, or NULL: the node-locked code that lasts longest, or else
+   the first trial. */
+static struct finding *next_code(const struct license_search *search, const char *feature,
+                                 int allows_trials) {
+    struct finding *best = NULL;
+    double best_day = 0;
+    char text[16];
+    for (struct finding *found = search->findings; found; found = found->next) {
+        if (found->cause || found->is_tried || !is_code_for(found, feature)) continue;
+        int is_trial = code_field(found, "trial_days") != NULL;
+        double day = is_trial ? -FOREVER_S : code_day(found, "expires", text, FOREVER_S);
+        if ((allows_trials || !is_trial) && (!best || day > best_day)) best = found, best_day = day;
+    }
+    return best;
+}
+
+/* Return a seat under the best local code, or NULL. This starts no trial that it does not use. */
+static struct seat *find_local(struct license_search *search, const struct feature_count *want,
+                               int allows_trials) {
+    struct seat *seat = NULL;
+    for (struct finding *found; !seat && (found = next_code(search, want->feature, allows_trials));)
+        found->is_tried = 1, seat = use_code(search, found, want);
+    return seat;
+}
+
+
+/* ---- Why no local license fits a request, as in licraft/client/local_errors.py ---- */
+
+#define MAX_MESSAGE_BYTES 499 /* what `licraft_error` can hold */
+
+/* Decide which findings explain that the features of a request have no local license. Returns
+   whether any of them is relevant. */
+static int classify_findings(struct license_search *search, const struct acquire_request *acquire) {
+    int has_relevant = 0;
+    for (struct finding *found = search->findings; found; found = found->next) {
+        char feature[FEATURE_SIZE];
+        int is_wanted = 0;
+        for (int i = 0; i < acquire->features + acquire->alternatives; i++)
+            is_wanted |= is_code_for(found, acquire->wants[i].feature);
+        if (found->code) found->is_relevant = is_wanted;
+        if (found->code && !is_wanted) {
+            json_string(code_field(found, "feature"), feature, sizeof feature);
+            if (!is_local_code(found->json))
+                found->cause = set_error(
+                    &found->problem, POOL_LICENSE,
+                    "is a pool's license: install it on a license server, and set LICRAFT_SERVERS");
+            else if (verify_code(search->client, found) >= 0)
+                found->cause =
+                    set_error(&found->problem, OTHER_FEATURE, "is for the feature %s", feature);
+            else if (found->cause == DAMAGED) found->is_relevant = found->is_named;
+            else if (!found->is_named) found->cause = NO_CAUSE; /* vendors share the directories */
+        }
+        has_relevant |= found->cause && found->is_relevant;
+    }
+    return has_relevant;
+}
+
+/* Append a problem to `list`, unless it is a repeat, or the list would exceed `room`. The first
+   problem is always added. */
+static void add_problem(struct text *list, const struct finding *found, size_t room) {
+    char line[SOURCE_SIZE + sizeof found->problem.text];
+    snprintf(line, sizeof line, "%s %s", found->source, found->problem.text);
+    if (list->data && (strstr(list->data, line) || list->size + 2 + strlen(line) > room)) return;
+    add(list, list->size ? "; " : ""), add(list, line);
+}
+
+static void add_where_to_put_a_license(struct text *list) {
+    struct text directory = {0};
+    char path[SOURCE_SIZE];
+    add_license_directory(&directory, 0);
+    if (!directory.data) add_license_directory(&directory, 1);
+    add(list, "no license file was found. Put one in ");
+    add(list, shorten_path(directory.data ? directory.data : "", path));
+    add(list, ", or set LICRAFT_LICENSE to its path, or LICRAFT_SERVERS to a license server");
+    free(directory.data);
+}
+
+/* Append `part`, shortened to at most `room` bytes. */
+static void add_shortened(struct text *text, const char *part, size_t room) {
+    size_t length = strlen(part) <= room ? strlen(part) : room - 3;
+    while (length && (part[length] & 0xc0) == 0x80) length--;
+    add_bytes(text, part, length), add(text, part[length] ? "..." : "");
+}
+
+/* Return the position of a problem in a message: the relevant ones first, each by its cause. */
+static int rank_problem(const struct finding *found) {
+    return found->cause ? (int)found->cause + CAUSES * !found->is_relevant : 2 * CAUSES;
+}
+
+/* Write an error text of at most `room` bytes: `start`, `link`, as many problems with a rank below
+   `ranks` as fit, and what to send the vendor. That last part is never cut off. */
+static void describe_problems(const struct license_search *search, int ranks, const char *start,
+                              const char *link, size_t room, licraft_error *error) {
+    struct text list = {0}, message = {0};
+    const struct finding *found, *named = NULL;
+    char advice[220], machine[LICRAFT_MACHINE_ID_SIZE];
+    for (found = search->findings; found; found = found->next)
+        if (*found->id && rank_problem(found) < (named ? rank_problem(named) : ranks))
+            named = found;
+    snprintf(advice, sizeof advice, ". Send the vendor this machine ID: %s%s%.64s%s",
+             find_machine_id(machine), named ? " (license ID: " : "", named ? named->id : "",
+             named ? ")" : "");
+    room -= strlen(advice) + strlen(link);
+    for (int rank = 0; rank < ranks; rank++)
+        for (found = search->findings; found; found = found->next)
+            if (rank_problem(found) == rank)
+                add_problem(&list, found, room > strlen(start) ? room - strlen(start) : 0);
+    if (!list.size) add_where_to_put_a_license(&list);
+    add_shortened(&message, start,
+                  (size_t)max_of((double)(room / 3), (double)room - (double)list.size));
+    room -= message.size;
+    add(&message, link), add_shortened(&message, list.data ? list.data : "", room);
+    add(&message, advice);
+    if (message.data) set_error(error, error->code, "%s", message.data);
+    free(list.data);
+    free(message.data);
+}
+
+/* Add the local causes to the error of a request, in at most `room` bytes. Without a pool, they
+   replace the error, unless it `is_about_offline_seats`. */
+static void explain_failure(struct license_search *search, struct acquire_request *acquire,
+                            int is_about_offline_seats, size_t room) {
+    licraft_error *why = &acquire->why, start = *why;
+    int has_relevant = classify_findings(search, acquire);
+    int has_pool = search->client->unreachable.code != LICRAFT_INVALID;
+    if (!search->client->proves || ((has_pool || is_about_offline_seats) && !has_relevant)) return;
+    if (!has_pool) why->code = LICRAFT_NOT_LICENSED;
+    if (has_pool || is_about_offline_seats) {
+        describe_problems(search, CAUSES, start.text, "; on this machine, ", room, why);
+        return;
+    }
+    struct text names = {0};
+    for (int i = 0; i < acquire->features + acquire->alternatives; i++)
+        add(&names, i ? ", " : "no license for "), add(&names, acquire->wants[i].feature);
+    describe_problems(search, 2 * CAUSES, names.data ? names.data : "", ": ", room, why);
+    free(names.data);
+}
+
+
+/* ---- Seats under a node-locked or trial license, as in licraft/client/local_licenses.py ---- */
+
+#ifndef REFRESH_S
+#define REFRESH_S 600.0 /* interval for saving a trial's record, and looking for new licenses */
+#endif
+
+/* Extend a local seat toward the end of its license, and schedule its next refresh. A new license
+   may arrive in the last minute. */
+static void extend_local_seat(struct seat *seat) {
+    seat->sent_at = clock_s(), seat->last_s = OFFLINE_WARNING_S;
+    double left_s = seat->ends_at - seat->sent_at;
+    double soon_s = left_s > seat->last_s ? left_s - seat->last_s : left_s / 4;
+    seat->ttl = clamp(0, left_s, MAX_TTL_S);
+    seat->due_at = seat->sent_at + min_of(max_of(1, soon_s), REFRESH_S);
+}
+
+/* Find local licenses for a request, and remove their features from it. If none remain, the claim
+   is granted; otherwise it gets these seats together with the others. Returns a result code and
+   sets `acquire->why`. */
+static int use_local(struct license_search *search, struct acquire_request *acquire) {
+    struct seat *seats = NULL, **last = &seats;
+    struct text others = {0};
+    int missing = 0, is_first_local = 0;
+    for (int i = 0; i < acquire->features + acquire->alternatives; i++) {
+        if (!(*last = find_local(search, &acquire->wants[i], 1))) {
+            acquire->wants[missing++] = acquire->wants[i];
+            continue;
+        }
+        extend_local_seat(*last);
+        last = &(*last)->sibling, is_first_local |= !i;
+        if (acquire->alternatives) missing = acquire->features = acquire->alternatives = 0;
+    }
+    if (seats) acquire->features = missing;
+    lock();
+    struct claim *claim = live_claim(acquire->claim);
+    const char *license = search->client->given[LICENSE];
+    int code = LICRAFT_OK;
+    if (license && *license && !search->client->proves) {
+        code = set_error(&acquire->why, LICRAFT_INVALID,
+                         "license: needs `vendor_key`, to verify the vendor's signature");
+    } else if (!claim) {
+        free_seats(seats);
+    } else if (seats && missing) {
+        claim->local_seats = seats, claim->is_first_local = is_first_local;
+        /* The claim waits only in the queues of the remaining features. */
+        snprintf(claim->feature, sizeof claim->feature, "%s", acquire->wants->feature);
+        add_others(&others, acquire);
+        free(claim->other_features);
+        claim->other_features = others.data;
+    } else if (seats) {
+        add_seats(claim, seats);
+    }
+    unlock();
+    return code;
+}
+
+/* Save a seat's trial record, and move the seat to a node-locked license that lasts longer, if
+   there is one. The caller holds the lock, which is released temporarily. */
+static void refresh_local_seat(struct seat *seat) {
+    struct client *client = seat->client;
+    struct claim *claim = seat->claim;
+    char *version = claim->version ? copy_string(claim->version) : NULL;
+    char *required = claim->required ? copy_string(claim->required) : NULL;
+    int is_searching = *seat->until && !version == !claim->version && !required == !claim->required;
+    struct feature_count want = {seat->feature, seat->count};
+    struct seat *found = NULL;
+    extend_local_seat(seat);
+    seat->busy = 1;
+    unlock();
+    double now_s = max_of(0, (double)time(NULL));
+    struct trial_record record;
+    if (seat->model == TRIAL) advance_trial(seat->trial_name, now_s, &record);
+    if (is_searching) {
+        struct license_search search;
+        begin_search(&search, client, version, required);
+        found = find_local(&search, &want, 0);
+        end_search(&search);
+    }
+    free(version);
+    free(required);
+    lock();
+    if (seat->grace_ends_s <= now_s) seat->ends_at = min_of(seat->ends_at, clock_s());
+    if (seat->claim && check_held(seat)) {
+        if (found && found->ends_at > seat->ends_at &&
+            strcmp(found->code_signature, seat->code_signature))
+            extend_local_seat(found), add_seats(seat->claim, found), found = NULL;
+        else extend_local_seat(seat);
+    }
+    free_seats(found);
+    seat->busy = 0;
+    free_if_unused(seat);
+}
+
+static struct seat *find_due_local_seat(struct client *client, double now) {
+    for (struct claim *claim = client->claims; claim; claim = claim->next)
+        for (struct seat *seat = claim->seats; seat; seat = seat->sibling)
+            if (seat->model != OFFLINE && !seat->busy && seat->due_at <= now && check_held(seat))
+                return seat;
+    return NULL;
+}
+
+/* Refresh the local seats that are due. The caller holds the lock. */
+static void refresh_local_seats(struct client *client) {
+    double now = clock_s();
+    for (struct seat *seat; !client->closing && (seat = find_due_local_seat(client, now));)
+        refresh_local_seat(seat);
 }
 
 
@@ -7051,10 +7987,25 @@ static void run_job(void *it) {
     struct job *job = it;
     struct client *client = job->client;
     struct acquire_request *acquire = &job->acquire;
+    struct license_search search;
     char failures_text[REASONS_SIZE] = "", reason[1000];
-    enum source source =
-        job->lapse || acquire->booking ? NO_SOURCE : use_offline(client, acquire, failures_text);
-    int code = source == NO_SOURCE ? check_out_any(client, acquire) : LICRAFT_OK;
+    enum source source = NO_SOURCE;
+    begin_search(&search, client, acquire->version, acquire->required);
+    int code = use_local(&search, acquire);
+    if (!code && acquire->features) {
+        if (!job->lapse && !acquire->booking) source = use_offline(client, acquire, failures_text);
+        if (source == NO_SOURCE) code = check_out_any(client, acquire);
+    }
+    if (code) {
+        licraft_error why = acquire->why;
+        if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;
+        if (*failures_text) set_error(&acquire->why, code, "%s; %s", failures_text, why.text);
+        /* The message about a lost seat starts with its feature and the lapse. */
+        double used = job->lapse ? 65.0 + (double)(strlen(job->names) + strlen(job->lapse)) : 0;
+        explain_failure(&search, acquire, *failures_text,
+                        MAX_MESSAGE_BYTES - (size_t)min_of(used, 250));
+    }
+    end_search(&search);
     lock();
     struct claim *claim = live_claim(acquire->claim);
     if (claim) claim->asking = 0;
@@ -7065,9 +8016,7 @@ static void run_job(void *it) {
         queue_checkin(seat);
         lose_seat(seat, reason);
     } else if (claim && code) {
-        if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;
-        set_error(&claim->why, code, "%s%s%s", failures_text, *failures_text ? "; " : "",
-                  acquire->why.text);
+        claim->why = acquire->why;
         end_claim(claim);
     }
     unlock();
@@ -7216,7 +8165,8 @@ static int needs_warning(const struct seat *seat, licraft_error *why) {
     if (seat->state == LAPSED)
         set_error(why, 0, "reacquiring the seat of %s: %s", seat->feature, seat->lapse);
     else if (!seat->home && left <= seat->last_s)
-        set_error(why, 0, "the offline seat of %s expires on %s", seat->feature, seat->until);
+        set_error(why, 0, "the %s seat of %s expires on %s", model_names[seat->model],
+                  seat->feature, seat->until);
     else if (seat->home && left <= (seat->failures ? spare - min_of(1, spare / 4) : spare / 2))
         set_error(why, 0, "no license server has renewed the seat of %s: it expires in %.0f s",
                   seat->feature, left);
@@ -7466,7 +8416,7 @@ static int fill_default_settings(struct client *client) {
     add_json(&about, "{'id':^,'user':^,'host':^,'app':^,'pid':#", effective_client_id(client),
              given[USER], given[HOST], given[APP] ? given[APP] : "", (double)this_process());
     add_variable(&booking, "LICRAFT_BOOKING");
-    if (!add_variable(&directory, "LICRAFT_OFFLINE")) add_offline_directory(&directory);
+    if (!add_variable(&directory, "LICRAFT_OFFLINE")) add_state_path(&directory, "offline");
     client->about = about.data, client->booking = booking.data, client->directory = directory.data;
     return !about.failed && !booking.failed && !directory.failed;
 }
@@ -7495,9 +8445,14 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (given[SERVERS] && (code = read_servers(client, given[SERVERS], error))) return code;
     if (given[ACCESS_TOKEN] && (code = read_token(client, given[ACCESS_TOKEN], error))) return code;
     if (given[PROXY] && (code = read_proxy(client, given[PROXY], proxy_source, error))) return code;
-    if (!transport_init(client, &client->unreachable) && !client->servers)
-        set_error(&client->unreachable, LICRAFT_INVALID,
-                  "no license server is configured: set LICRAFT_SERVERS");
+    if (transport_init(client, &client->unreachable) || client->servers) return LICRAFT_OK;
+    struct text license = {0};
+    set_error(&client->unreachable, LICRAFT_INVALID,
+              "no license server is configured: set LICRAFT_SERVERS%s",
+              !client->proves && add_variable(&license, "LICRAFT_LICENSE")
+                  ? ". LICRAFT_LICENSE is used only by a program that sets `vendor_key`"
+                  : "");
+    free(license.data);
     return LICRAFT_OK;
 }
 
@@ -7511,6 +8466,7 @@ static double run_due_work(struct client *client) {
     int count;
     lock();
     record_activity(client, 0.1);
+    refresh_local_seats(client);
     update_claims(client);
     unlock();
     if (seconds_until_due(client, 1) > 0) return seconds_until_due(client, 1);
@@ -7772,7 +8728,9 @@ licraft_client *licraft_open(const licraft_settings *settings, licraft_error *er
     set_option(client, "user", given->user);
     set_option(client, "host", given->host);
     int code = start_client(client, error);
-    if (!code && (code = client->unreachable.code) && error) *error = client->unreachable;
+    /* With a vendor key, a local license may make servers unnecessary. */
+    if (!code && !client->proves && (code = client->unreachable.code) && error)
+        *error = client->unreachable;
     unlock_and_release(client);
     if (code) licraft_close(handle);
     return code ? NULL : handle;
@@ -7821,7 +8779,15 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
     if (!code && (!claim || (version && !claim->version)))
         code = set_error(&acquire.why, LICRAFT_FAILED, "no memory for a seat");
     unlock();
-    return finish_checkout(client, &acquire, code ? code : check_out(client, &acquire), error);
+    if (!code) {
+        struct license_search search;
+        begin_search(&search, client, version, NULL);
+        code = use_local(&search, &acquire);
+        if (!code && acquire.features && check_out(client, &acquire))
+            explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
+        end_search(&search);
+    }
+    return finish_checkout(client, &acquire, code, error);
 }
 
 /* Start the background job for a new claim, or fail the claim. */

@@ -8,7 +8,7 @@
    sent. One global lock guards all shared state. It is never held during a network request or an
    application callback.
 
-   -DLICRAFT_OPENSSL or -DLICRAFT_SODIUM   verify license proofs, and support offline seats
+   -DLICRAFT_OPENSSL or -DLICRAFT_SODIUM   support proofs, offline seats and local licenses
    -DLICRAFT_LOAD_CURL                     load libcurl at run time, and need it only for HTTPS
    -DLICRAFT_NO_CURL                       plain HTTP only; on Windows, same as -DLICRAFT_WINHTTP
    -DLICRAFT_WINHTTP                       use WinHTTP and Schannel instead of libcurl
@@ -58,6 +58,7 @@
 #define MAX_RESPONSE (4 << 20)
 #define DAY_S 86400.0
 #define MAX_TTL_S (366 * DAY_S)
+#define FOREVER_S 1e18
 #define BATCH_SEATS 500
 #define BATCH_BYTES (128 * 1024)
 #define MAX_IDLE_TRANSPORTS 4
@@ -87,6 +88,9 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 #include "texts.c"
 
 #include "json.c"
+
+/* The result of `read_regular_file`. */
+enum read_result { WAS_READ, NO_FILE, A_DIRECTORY, NOT_REGULAR, TOO_LARGE, NO_ACCESS, READ_FAILED };
 
 #if defined _WIN32
 #include "windows.c"
@@ -174,6 +178,16 @@ static uintptr_t last_handle = 0x10000, inherited = 0x10000;
 #include "saved_seats.c"
 
 #include "offline.c"
+
+#include "license_files.c"
+
+#include "trial_clock.c"
+
+#include "local_codes.c"
+
+#include "local_errors.c"
+
+#include "local_licenses.c"
 
 #include "jobs.c"
 

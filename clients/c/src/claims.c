@@ -40,7 +40,15 @@ licraft_seat *licraft_checkout(licraft_client *handle, const char *feature, long
     if (!code && (!claim || (version && !claim->version)))
         code = set_error(&acquire.why, LICRAFT_FAILED, "no memory for a seat");
     unlock();
-    return finish_checkout(client, &acquire, code ? code : check_out(client, &acquire), error);
+    if (!code) {
+        struct license_search search;
+        begin_search(&search, client, version, NULL);
+        code = use_local(&search, &acquire);
+        if (!code && acquire.features && check_out(client, &acquire))
+            explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES), code = acquire.why.code;
+        end_search(&search);
+    }
+    return finish_checkout(client, &acquire, code, error);
 }
 
 /* Start the background job for a new claim, or fail the claim. */

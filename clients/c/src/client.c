@@ -62,7 +62,7 @@ struct seat {
        it certain that the seat has not expired. */
     double confirm_by;
     double idle_after; /* 0 if the pool does not reclaim idle seats */
-    double last_s;     /* how long before an offline seat expires to warn the application */
+    double last_s;     /* how long before a seat without a server ends to warn the application */
     intptr_t *locks;   /* `count` lock files that keep other processes from using an offline seat */
     int license_days;
     char *options; /* JSON, or NULL */
@@ -85,6 +85,9 @@ struct seat {
     char request_id[REQUEST_ID_SIZE];
     /* A request for a new proof that got no response, and may have replaced the checkout. */
     char pending_id[NONCE_SIZE], pending_nonce[PROOF_NONCE_SIZE];
+    /* When a local license ends, and when its code's grace period ends on the wall clock. */
+    double ends_at, grace_ends_s;
+    char trial_name[33]; /* the name of a trial's record */
 };
 
 #define MAX_EVENTS 8
@@ -96,9 +99,11 @@ struct claim {
     uintptr_t handle;
     uint64_t tag;
     struct seat *seats;
-    int plain;         /* created by licraft_checkout; its only event triggers `on_lost` */
-    int asking;        /* a background job is requesting seats */
-    licraft_error why; /* a nonzero code means that the claim has ended permanently */
+    struct seat *local_seats; /* found for some features, while the others are still requested */
+    int is_first_local;       /* `local_seats` has the first feature */
+    int plain;                /* created by licraft_checkout; its only event triggers `on_lost` */
+    int asking;               /* a background job is requesting seats */
+    licraft_error why;        /* a nonzero code means that the claim has ended permanently */
     int latest, place;
     double idle_since; /* 0 while in use */
     int events, kinds[MAX_EVENTS];
@@ -161,7 +166,7 @@ struct client {
     int ca_warning_pending;   /* the application has not yet fetched the event */
     /* The remaining members do not change after the client starts. */
     char *given[SETTINGS];
-    licraft_error unreachable; /* if set, the reason that only offline seats are usable */
+    licraft_error unreachable; /* if set, why no pool can be used */
     char id[NONCE_SIZE];
     char *about, *authorization, *booking, *directory;
     char proxy[URL_SIZE];      /* `http://host:port`, or empty */

@@ -26,7 +26,8 @@ static int needs_warning(const struct seat *seat, licraft_error *why) {
     if (seat->state == LAPSED)
         set_error(why, 0, "reacquiring the seat of %s: %s", seat->feature, seat->lapse);
     else if (!seat->home && left <= seat->last_s)
-        set_error(why, 0, "the offline seat of %s expires on %s", seat->feature, seat->until);
+        set_error(why, 0, "the %s seat of %s expires on %s", model_names[seat->model],
+                  seat->feature, seat->until);
     else if (seat->home && left <= (seat->failures ? spare - min_of(1, spare / 4) : spare / 2))
         set_error(why, 0, "no license server has renewed the seat of %s: it expires in %.0f s",
                   seat->feature, left);

@@ -41,10 +41,25 @@ static void run_job(void *it) {
     struct job *job = it;
     struct client *client = job->client;
     struct acquire_request *acquire = &job->acquire;
+    struct license_search search;
     char failures_text[REASONS_SIZE] = "", reason[1000];
-    enum source source =
-        job->lapse || acquire->booking ? NO_SOURCE : use_offline(client, acquire, failures_text);
-    int code = source == NO_SOURCE ? check_out_any(client, acquire) : LICRAFT_OK;
+    enum source source = NO_SOURCE;
+    begin_search(&search, client, acquire->version, acquire->required);
+    int code = use_local(&search, acquire);
+    if (!code && acquire->features) {
+        if (!job->lapse && !acquire->booking) source = use_offline(client, acquire, failures_text);
+        if (source == NO_SOURCE) code = check_out_any(client, acquire);
+    }
+    if (code) {
+        licraft_error why = acquire->why;
+        if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;
+        if (*failures_text) set_error(&acquire->why, code, "%s; %s", failures_text, why.text);
+        /* The message about a lost seat starts with its feature and the lapse. */
+        double used = job->lapse ? 65.0 + (double)(strlen(job->names) + strlen(job->lapse)) : 0;
+        explain_failure(&search, acquire, *failures_text,
+                        MAX_MESSAGE_BYTES - (size_t)min_of(used, 250));
+    }
+    end_search(&search);
     lock();
     struct claim *claim = live_claim(acquire->claim);
     if (claim) claim->asking = 0;
@@ -55,9 +70,7 @@ static void run_job(void *it) {
         queue_checkin(seat);
         lose_seat(seat, reason);
     } else if (claim && code) {
-        if (code != LICRAFT_UNAVAILABLE && !client->unreachable.code) *failures_text = 0;
-        set_error(&claim->why, code, "%s%s%s", failures_text, *failures_text ? "; " : "",
-                  acquire->why.text);
+        claim->why = acquire->why;
         end_claim(claim);
     }
     unlock();

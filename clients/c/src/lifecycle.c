@@ -7,6 +7,7 @@ static double run_due_work(struct client *client) {
     int count;
     lock();
     record_activity(client, 0.1);
+    refresh_local_seats(client);
     update_claims(client);
     unlock();
     if (seconds_until_due(client, 1) > 0) return seconds_until_due(client, 1);
@@ -268,7 +269,9 @@ licraft_client *licraft_open(const licraft_settings *settings, licraft_error *er
     set_option(client, "user", given->user);
     set_option(client, "host", given->host);
     int code = start_client(client, error);
-    if (!code && (code = client->unreachable.code) && error) *error = client->unreachable;
+    /* With a vendor key, a local license may make servers unnecessary. */
+    if (!code && !client->proves && (code = client->unreachable.code) && error)
+        *error = client->unreachable;
     unlock_and_release(client);
     if (code) licraft_close(handle);
     return code ? NULL : handle;

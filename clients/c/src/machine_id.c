@@ -57,3 +57,21 @@ static const char *format_machine_id(const struct id_entries *id, char *into) {
     else snprintf(into + length, 6, "-%02X%02X", digest[0], digest[1]);
     return into;
 }
+
+/* Return whether the ID in a license and this machine's ID, in standard form, are one machine. More
+   than half of the licensed kinds of identifier must still be present. Network cards do not count
+   among them, but an unchanged card breaks a tie. */
+static int is_licensed_machine(const char *licensed, const char *here) {
+    int score = 0;
+    for (const char *letter = id_letters; *letter; letter++) {
+        int is_listed = 0, is_present = 0;
+        for (const char *at = licensed; (at = strchr(at, '-')); at++) {
+            char entry[ID_ENTRY_SIZE + 2];
+            if (at[1] != *letter || strcspn(at + 1, "-") != ID_ENTRY_SIZE - 1) continue;
+            snprintf(entry, sizeof entry, "%.*s-", ID_ENTRY_SIZE, at);
+            is_listed = 1, is_present |= strstr(here, entry) != NULL;
+        }
+        score += *letter == 'N' ? is_present : 2 * is_present - is_listed;
+    }
+    return score > 0;
+}

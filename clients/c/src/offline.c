@@ -283,6 +283,10 @@ static enum source use_offline(struct client *client, struct acquire_request *ac
     return is_from_pool ? FROM_POOL : FROM_OFFLINE;
 }
 
+static int is_offline(const struct seat *seat) {
+    return !seat->home && seat->model == OFFLINE;
+}
+
 /* Save the current time in a seat's file, and renew the seat if it is due. `copy` holds the seat's
    client, ID and feature. If the file has become unusable, the seat keeps its current expiry. */
 static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
@@ -297,7 +301,7 @@ static void maintain_offline_seat(uintptr_t handle, struct seat *copy,
     }
     lock();
     struct seat *seat = find_seat(live_claim(handle), copy->feature);
-    if (seat && !seat->home && check_held(seat)) {
+    if (seat && is_offline(seat) && check_held(seat)) {
         /* A renewal may have come from a license code with other terms. */
         if (!code)
             code =
@@ -324,7 +328,8 @@ static void maintain_offline_seats(struct client *client, uintptr_t handle) {
         struct seat copy = {0}, *soonest = NULL;
         lock();
         for (struct seat *seat = find_seat(live_claim(handle), NULL); seat; seat = seat->sibling)
-            if (!seat->home && check_held(seat) && (!soonest || seat->due_at < soonest->due_at))
+            if (is_offline(seat) && check_held(seat) &&
+                (!soonest || seat->due_at < soonest->due_at))
                 soonest = seat;
         double pause = soonest ? soonest->due_at - clock_s() : 0;
         if (soonest)

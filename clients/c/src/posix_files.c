@@ -1,21 +1,47 @@
-/* ---- Linux and macOS: files and clocks for offline seats ---- */
+/* ---- Linux and macOS: files and clocks for offline seats and local licenses ---- */
 
 #include <dirent.h>
 #include <sys/file.h>
 #include <sys/stat.h>
 
-/* Append the default directory for this user's offline seats, if there is one. */
-static void add_offline_directory(struct text *text) {
+#define SLASH "/"
+#define PATH_SEPARATOR ":"
+
+/* Append the user's directory that an XDG variable names, or its default below the home directory.
+   macOS has one directory for all purposes. Returns 0 if the user has no home directory. */
+static int add_user_directory(struct text *text, const char *variable, const char *usual) {
 #if defined __APPLE__
-    const char *below = "/Library/Application Support/licraft/offline";
+    (void)variable, usual = "/Library/Application Support";
 #else
-    const char *below = "/.local/state/licraft/offline";
-    if (add_variable(text, "XDG_STATE_HOME")) {
-        add(text, "/licraft/offline");
-        return;
-    }
+    if (add_variable(text, variable)) return 1;
 #endif
-    if (add_variable(text, "HOME") || add_passwd_field(text, 1)) add(text, below);
+    return add_variable(text, "HOME") || add_passwd_field(text, 1) ? add(text, usual), 1 : 0;
+}
+
+/* Append the path of `name` in the directory for this user's state, if there is one. */
+static void add_state_path(struct text *text, const char *name) {
+    if (add_user_directory(text, "XDG_STATE_HOME", "/.local/state"))
+        add(text, "/licraft/"), add(text, name);
+}
+
+/* Append the user's or the machine's directory for license files, if there is one. */
+static void add_license_directory(struct text *text, int is_machine_wide) {
+#if defined __APPLE__
+    if (is_machine_wide) add(text, "/Library/Application Support");
+#else
+    if (is_machine_wide) add(text, "/etc");
+#endif
+    if (is_machine_wide || add_user_directory(text, "XDG_CONFIG_HOME", "/.config"))
+        add(text, "/licraft/licenses");
+}
+
+/* Append the start of the path of a machine-wide trial record, which no variable may redirect. */
+static void add_machine_trial_prefix(struct text *text) {
+#if defined __APPLE__
+    add(text, "/Users/Shared/.licraft-trial-");
+#else
+    add(text, "/var/tmp/.licraft-trial-");
+#endif
 }
 
 /* Append the names of a directory's entries, each NUL-terminated. */
@@ -26,17 +52,52 @@ static void list_directory(const char *path, struct text *names) {
     if (directory) closedir(directory);
 }
 
-/* Append the contents of a file. Returns 0 if it is unreadable or too large. */
-static int read_file(const char *path, struct text *into) {
+/* Append the rest of an open file. Returns 0 if that fails, or if it has `limit` bytes or more. */
+static int read_to_end(int file, size_t limit, struct text *into) {
     char chunk[4096];
-    int file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
     ssize_t size = -1;
     add(into, "");
-    while (file >= 0 && into->size < MAX_RESPONSE && (size = read(file, chunk, sizeof chunk)) > 0 &&
+    while (file >= 0 && into->size < limit && (size = read(file, chunk, sizeof chunk)) > 0 &&
            !into->failed)
         add_bytes(into, chunk, (size_t)size);
-    if (file >= 0) close(file);
     return !size && !into->failed;
+}
+
+/* Append the contents of a file. Returns 0 if it is unreadable or too large. */
+static int read_file(const char *path, struct text *into) {
+    int file = open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    int good = read_to_end(file, MAX_RESPONSE, into);
+    if (file >= 0) close(file);
+    return good;
+}
+
+/* Append the contents of a regular file of at most `limit` bytes. This never blocks on a FIFO. */
+static enum read_result read_regular_file(const char *path, size_t limit, int follows_links,
+                                          struct text *into) {
+    struct stat about;
+    int file =
+        open(path, O_RDONLY | O_CLOEXEC | O_NONBLOCK | O_NOCTTY | (follows_links ? 0 : O_NOFOLLOW));
+    if (file < 0) return errno == ENOENT ? NO_FILE : errno == EACCES ? NO_ACCESS : READ_FAILED;
+    enum read_result result = fstat(file, &about)                  ? READ_FAILED
+                              : S_ISDIR(about.st_mode)             ? A_DIRECTORY
+                              : !S_ISREG(about.st_mode)            ? NOT_REGULAR
+                              : about.st_size > (off_t)limit       ? TOO_LARGE
+                              : read_to_end(file, limit + 1, into) ? WAS_READ
+                                                                   : READ_FAILED;
+    close(file);
+    return result;
+}
+
+/* Replace a file that all users can read, by way of the new file `temporary`. There is no fsync,
+   which would make checkouts slow. */
+static int replace_public_file(const char *path, const char *temporary, const char *text) {
+    int file = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0644);
+    if (file < 0) return 0;
+    fchmod(file, 0644); /* whatever the umask */
+    int good = write(file, text, strlen(text)) == (ssize_t)strlen(text);
+    good = !close(file) && good && !rename(temporary, path);
+    if (!good) unlink(temporary);
+    return good;
 }
 
 /* Write and fsync a file that only its owner can read. */

@@ -217,6 +217,13 @@ static void read_license_limits(struct seat *seat, const char *license) {
         (int)clamp(0, json_number(json_member(license, "grace_days"), DEFAULT_GRACE_DAYS), 365);
 }
 
+/* Return whether a code is node-locked or a trial. Such a code never licenses a pool. */
+static int is_local_code(const char *license) {
+    const char *machine = json_member(license, "machine"),
+               *days = json_member(license, "trial_days");
+    return (machine && *machine != 'n') || (days && *days != 'n');
+}
+
 /* Check the terms of a license code against a seat, and the version and options that the
    application requested. Returns a result code and sets `why`. */
 static int check_license_terms(const struct seat *seat, const char *license, const char *version,
@@ -225,6 +232,9 @@ static int check_license_terms(const struct seat *seat, const char *license, con
     if (!json_string(json_member(license, "feature"), found, sizeof found) ||
         strcmp(found, seat->feature))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is for another feature");
+    if (is_local_code(license))
+        return set_error(why, LICRAFT_NOT_PROVED,
+                         "its license code is a node-locked or trial code");
     if (!json_string(json_member(license, "pool_key"), found, sizeof found) ||
         strcmp(found, seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is not bound to this pool");

@@ -85,7 +85,9 @@ static void lose_seat(struct seat *seat, const char *reason) {
 }
 
 static const char *expiry_reason(const struct seat *seat) {
-    return !seat->home ? "the offline period has expired"
+    return seat->model == TRIAL         ? "the trial has ended"
+           : seat->model == NODE_LOCKED ? "the license has expired"
+           : !seat->home                ? "the offline period has expired"
            : was_suspended(seat) && seat->claim && !seat->claim->plain
                ? "this machine slept, or the program was stopped"
                : "no license server has renewed it in time";
@@ -137,10 +139,19 @@ static struct seat *find_seat(struct claim *claim, const char *feature) {
     return seat;
 }
 
+static struct seat *join_seats(struct seat *first, struct seat *second) {
+    struct seat **end = &first;
+    while (*end) end = &(*end)->sibling;
+    *end = second;
+    return first;
+}
+
 /* Attach newly granted seats to a claim, either as its first seats or to replace an expired one. */
 static void add_seats(struct claim *claim, struct seat *seats) {
     struct client *client = claim->client;
-    struct seat *old = find_seat(claim, seats->feature);
+    struct seat *old = find_seat(claim, seats->feature), *local = claim->local_seats;
+    seats = claim->is_first_local ? join_seats(local, seats) : join_seats(seats, local);
+    claim->local_seats = NULL;
     for (struct seat *seat = seats; seat; seat = seat->sibling) {
         seat->claim = claim;
         if (!seat->home) continue;
@@ -166,6 +177,7 @@ static void forget_claim(struct claim *claim) {
     *at = claim->next;
     *name = claim->next_named;
     cond_notify_all(&claim->client->changed);
+    free_seats(claim->local_seats);
     free(claim->version);
     free(claim->required);
     free(claim->other_features);

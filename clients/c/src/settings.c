@@ -118,7 +118,7 @@ static int fill_default_settings(struct client *client) {
     add_json(&about, "{'id':^,'user':^,'host':^,'app':^,'pid':#", effective_client_id(client),
              given[USER], given[HOST], given[APP] ? given[APP] : "", (double)this_process());
     add_variable(&booking, "LICRAFT_BOOKING");
-    if (!add_variable(&directory, "LICRAFT_OFFLINE")) add_offline_directory(&directory);
+    if (!add_variable(&directory, "LICRAFT_OFFLINE")) add_state_path(&directory, "offline");
     client->about = about.data, client->booking = booking.data, client->directory = directory.data;
     return !about.failed && !booking.failed && !directory.failed;
 }
@@ -147,8 +147,13 @@ static int apply_settings(struct client *client, licraft_error *error) {
     if (given[SERVERS] && (code = read_servers(client, given[SERVERS], error))) return code;
     if (given[ACCESS_TOKEN] && (code = read_token(client, given[ACCESS_TOKEN], error))) return code;
     if (given[PROXY] && (code = read_proxy(client, given[PROXY], proxy_source, error))) return code;
-    if (!transport_init(client, &client->unreachable) && !client->servers)
-        set_error(&client->unreachable, LICRAFT_INVALID,
-                  "no license server is configured: set LICRAFT_SERVERS");
+    if (transport_init(client, &client->unreachable) || client->servers) return LICRAFT_OK;
+    struct text license = {0};
+    set_error(&client->unreachable, LICRAFT_INVALID,
+              "no license server is configured: set LICRAFT_SERVERS%s",
+              !client->proves && add_variable(&license, "LICRAFT_LICENSE")
+                  ? ". LICRAFT_LICENSE is used only by a program that sets `vendor_key`"
+                  : "");
+    free(license.data);
     return LICRAFT_OK;
 }

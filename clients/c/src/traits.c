@@ -188,11 +188,22 @@ static void find_traits(struct traits *traits, const char *root) {
     system_traits(traits, root);
 }
 
-/* Write this machine's ID into LICRAFT_MACHINE_ID_SIZE bytes. It is empty if that fails. */
+/* Write this machine's ID into LICRAFT_MACHINE_ID_SIZE bytes. It is empty if that fails. The ID is
+   cached, because reading it starts a process on macOS. */
 static const char *find_machine_id(char *into) {
+    static char known[LICRAFT_MACHINE_ID_SIZE];
     struct traits traits;
+    lock();
+    strcpy(into, known);
+    unlock();
+    if (*into) return into;
     find_traits(&traits, "");
-    return format_machine_id(&traits.id, into);
+    format_machine_id(&traits.id, into);
+    lock();
+    /* With only a host name, the process may just have run out of file descriptors. */
+    if (!strchr(into, 'H')) strcpy(known, into);
+    unlock();
+    return into;
 }
 
 /* Return whether more than half of the traits in a ticket match this machine. */

@@ -1,14 +1,41 @@
-/* ---- Windows: files and clocks for offline seats. posix_files.c documents each function. ---- */
+/* ---- Windows: files and clocks. posix_files.c documents each function. ---- */
 
+#define SLASH "\\"
+#define PATH_SEPARATOR ";"
 #define FILETIME_1970 116444736000000000ULL
 
 static uint64_t ticks_of(FILETIME time) {
     return ((uint64_t)time.dwHighDateTime << 32 | time.dwLowDateTime) - FILETIME_1970;
 }
 
-static void add_offline_directory(struct text *text) {
-    if (add_variable(text, "LOCALAPPDATA")) add(text, "\\licraft\\offline");
-    else if (add_variable(text, "USERPROFILE")) add(text, "\\AppData\\Local\\licraft\\offline");
+static int add_user_directory(struct text *text, const char *variable, const char *usual) {
+    if (add_variable(text, variable)) return 1;
+    return add_variable(text, "USERPROFILE") ? add(text, usual), 1 : 0;
+}
+
+static void add_state_path(struct text *text, const char *name) {
+    if (add_user_directory(text, "LOCALAPPDATA", "\\AppData\\Local"))
+        add(text, "\\licraft\\"), add(text, name);
+}
+
+static void add_license_directory(struct text *text, int is_machine_wide) {
+    if (is_machine_wide && !add_variable(text, "PROGRAMDATA")) add(text, "C:\\ProgramData");
+    if (is_machine_wide || add_user_directory(text, "APPDATA", "\\AppData\\Roaming"))
+        add(text, "\\licraft\\licenses");
+}
+
+/* shell32 is loaded at run time, so that applications need not link with it. */
+static void add_machine_trial_prefix(struct text *text) {
+    typedef HRESULT(WINAPI * folder_finder)(HWND, int, HANDLE, DWORD, wchar_t *);
+    const int csidl_common_appdata = 0x23;
+    HMODULE library = LoadLibraryExW(L"shell32.dll", NULL, LOAD_LIBRARY_SEARCH_SYSTEM32);
+    FARPROC found = library ? GetProcAddress(library, "SHGetFolderPathW") : NULL;
+    folder_finder find = (folder_finder)(void (*)(void))found;
+    wchar_t path[MAX_PATH];
+    add_wide(text,
+             find && !find(NULL, csidl_common_appdata, NULL, 0, path) ? path : L"C:\\ProgramData");
+    add(text, "\\licraft\\trials\\");
+    if (library) FreeLibrary(library);
 }
 
 static void list_directory(const char *path, struct text *names) {
@@ -34,18 +61,57 @@ static HANDLE open_file(const char *path, DWORD access, DWORD how) {
     return file == INVALID_HANDLE_VALUE ? NULL : file;
 }
 
-static int read_file(const char *path, struct text *into) {
+static int read_to_end(HANDLE file, size_t limit, struct text *into) {
     char chunk[4096];
-    HANDLE file = open_file(path, GENERIC_READ, OPEN_EXISTING);
     DWORD size = 0;
     int good = 0;
     add(into, "");
     while (file && !into->failed &&
-           (good = into->size < MAX_RESPONSE && ReadFile(file, chunk, sizeof chunk, &size, NULL)) &&
-           size)
+           (good = into->size < limit && ReadFile(file, chunk, sizeof chunk, &size, NULL)) && size)
         add_bytes(into, chunk, size);
-    if (file) CloseHandle(file);
     return good && !into->failed;
+}
+
+static int read_file(const char *path, struct text *into) {
+    HANDLE file = open_file(path, GENERIC_READ, OPEN_EXISTING);
+    int good = read_to_end(file, MAX_RESPONSE, into);
+    if (file) CloseHandle(file);
+    return good;
+}
+
+static enum read_result read_regular_file(const char *path, size_t limit, int follows_links,
+                                          struct text *into) {
+    wchar_t named[PATH_SIZE];
+    BY_HANDLE_FILE_INFORMATION about;
+    HANDLE file = CreateFileW(
+        wide(path, named), GENERIC_READ, FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE,
+        NULL, OPEN_EXISTING,
+        FILE_FLAG_BACKUP_SEMANTICS | (follows_links ? 0 : FILE_FLAG_OPEN_REPARSE_POINT), NULL);
+    if (file == INVALID_HANDLE_VALUE) {
+        DWORD error = GetLastError();
+        if (error == ERROR_FILE_NOT_FOUND || error == ERROR_PATH_NOT_FOUND) return NO_FILE;
+        return error == ERROR_ACCESS_DENIED ? NO_ACCESS : READ_FAILED;
+    }
+    enum read_result result = GetFileType(file) != FILE_TYPE_DISK                 ? NOT_REGULAR
+                              : !GetFileInformationByHandle(file, &about)         ? READ_FAILED
+                              : about.dwFileAttributes & FILE_ATTRIBUTE_DIRECTORY ? A_DIRECTORY
+                              : about.nFileSizeHigh || about.nFileSizeLow > limit ? TOO_LARGE
+                              : read_to_end(file, limit + 1, into)                ? WAS_READ
+                                                                                  : READ_FAILED;
+    CloseHandle(file);
+    return result;
+}
+
+static int replace_public_file(const char *path, const char *temporary, const char *text) {
+    wchar_t old_name[PATH_SIZE], new_name[PATH_SIZE];
+    HANDLE file = open_file(temporary, GENERIC_WRITE, CREATE_NEW);
+    DWORD size = (DWORD)strlen(text), written = 0;
+    if (!file) return 0;
+    int good = WriteFile(file, text, size, &written, NULL) && written == size;
+    wide(temporary, old_name), wide(path, new_name);
+    good = CloseHandle(file) && good && MoveFileExW(old_name, new_name, MOVEFILE_REPLACE_EXISTING);
+    if (!good) DeleteFileW(old_name);
+    return good;
 }
 
 static int write_file(const char *path, const char *bytes, size_t size) {
