@@ -39,7 +39,7 @@ enum {
     LICRAFT_OK = 0,
     LICRAFT_NO_SEATS = 1,        /* not enough seats are free */
     LICRAFT_UNKNOWN_FEATURE = 2, /* the pool has no such feature */
-    LICRAFT_NOT_LICENSED = 3,    /* the license has expired, or does not cover this version */
+    LICRAFT_NOT_LICENSED = 3,    /* the license is missing, has expired, or does not fit */
     LICRAFT_NOT_AUTHORIZED = 4,  /* the access token is missing or incorrect */
     LICRAFT_NOT_PROVED = 5,      /* no server proved that the vendor licensed its pool */
     LICRAFT_INVALID = 6,         /* an argument or a setting is invalid */
@@ -286,8 +286,9 @@ typedef struct licraft_settings {
 } licraft_settings;
 
 /* Create a client, without contacting a server. If `settings` is NULL, the client uses
-   $LICRAFT_SERVERS and $LICRAFT_TOKEN. On failure, returns NULL and fills in `error`. Every `error`
-   parameter in this header may be NULL. */
+   $LICRAFT_SERVERS and $LICRAFT_TOKEN. With `vendor_key`, servers are optional, because there may
+   be a local license. On failure, returns NULL and fills in `error`. Every `error` parameter in
+   this header may be NULL. */
 LICRAFT_API licraft_client *licraft_open(const licraft_settings *settings, licraft_error *error);
 
 /* Check in all seats and close the client, within about 3 s. Checkouts that are blocked in other
@@ -298,7 +299,8 @@ LICRAFT_API void licraft_close(licraft_client *client);
 
 /* Check out `count` seats of `feature`, waiting up to `wait_s` seconds for them to become free. If
    servers do not respond, the call can take up to 4 s longer. `version` is the application's
-   version, or NULL. On failure, returns NULL and fills in `error`. */
+   version, or NULL. This machine's node-locked licenses and trials are tried before the pool. On
+   failure, returns NULL and fills in `error`. */
 LICRAFT_API licraft_seat *licraft_checkout(licraft_client *client, const char *feature, long count,
                                            double wait_s, const char *version,
                                            licraft_error *error);

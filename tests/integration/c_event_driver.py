@@ -14,6 +14,7 @@ NOTHING, GRANTED, REFUSED, WARNING, RESUMED, ENDED, CLOSED, QUEUED, ASKED, CA_EX
 NO_SEATS, NOT_PROVED, INVALID, UNAVAILABLE, LOST, FAILED = 1, 5, 6, 7, 9, 10
 NOT_LICENSED, DENIED = 3, 8
 FAST_QUEUE_POLL = "-DPLACE_S=0.3"
+FAST_REFRESH = "-DREFRESH_S=0.2"
 LONG_MS = 30_000
 
 
@@ -149,7 +150,7 @@ def claims_fixture(kind, request, tmp_path_factory, tmp_path: Path) -> Iterator:
     else:
         flags = (*MEMORY, LOAD_CURL_AT_RUNTIME) if kind == "memory" else THREADS
         built = build_once(
-            tmp_path_factory.getbasetemp(), "tests/claims.c", *flags, FAST_QUEUE_POLL
+            tmp_path_factory.getbasetemp(), "tests/claims.c", *flags, FAST_QUEUE_POLL, FAST_REFRESH
         )
         command, known = [str(built)], {}
     begun: list[EventDriver] = []

@@ -19,6 +19,7 @@ from licraft.client.proxy import resolve_proxy
 from licraft.core.product_version import covers_version
 from licraft.errors import InvalidRequest
 from licraft.offline import fingerprint, trusted_time
+from licraft.offline.machine_id import format_machine_id, matches_machine
 from licraft.util.clock import format_timestamp
 from licraft.util.value_parsing import parse_duration
 
@@ -131,12 +132,32 @@ def test_machine_fingerprint_matches_python(reader, tmp_path):
             (tmp_path / folder / name).write_bytes(content)
     (tmp_path / "sys/block/sdb").symlink_to(tmp_path / "sys/devices/usb1/sdb")
     name = socket.gethostname().partition(".")[0].lower().encode()
-    expected = fingerprint.hash_identifiers(
-        [("name", name), *fingerprint.read_linux_identifiers(tmp_path)]
-    )
+    identifiers = [("name", name), *fingerprint.read_linux_identifiers(tmp_path)]
+    expected = fingerprint.hash_identifiers(identifiers)
     assert len(expected) == 7
-    assert run_reader(reader, "traits", str(tmp_path)) == expected
-    assert run_reader(reader, "traits", "") == fingerprint.machine_fingerprint()
+    assert run_reader(reader, "traits", str(tmp_path)) == [
+        *expected,
+        format_machine_id(identifiers),
+    ]
+    assert run_reader(reader, "traits", "")[:-1] == fingerprint.machine_fingerprint()
+    (tmp_path / "bare/etc").mkdir(parents=True)
+    (tmp_path / "bare/etc/machine-id").write_text("uninitialized\n")
+    assert run_reader(reader, "traits", f"{tmp_path}/bare")[-1] == format_machine_id(
+        [("name", name)]
+    )
+
+
+def test_machine_matching_matches_python(reader):
+    kinds = ("name", "system", "board", "disk", "disk", "card", "card")
+    ids = [
+        format_machine_id(
+            (kind, b"%d" % random.randrange(3)) for kind in kinds[: random.randint(1, 7)]
+        )
+        for _ in range(25)
+    ] + [format_machine_id([("card", b"1")])]
+    pairs = list(product(ids, ids))
+    said = run_reader(reader, "machines", "", lines=map(" ".join, pairs))
+    assert said == [f"{matches_machine(*pair):d}" for pair in pairs]
 
 
 def test_libcurl_constants_match_its_header(reader):

@@ -96,6 +96,8 @@ int main(int count, char **arguments) {
         if (!strcmp(command, "checkout")) {
             seats[number] = licraft_checkout(client, feature, many, wait_s, NULL, &error);
             printf("checkout %d %s\n", error.code, error.text);
+        } else if (!strcmp(command, "license")) {
+            printf("license %d\n", licraft_set(client, "license", feature));
         } else if (!strcmp(command, "valid")) {
             int valid = licraft_valid(seats[number], &error);
             printf("valid %d %.1f %s\n", valid, licraft_remaining(seats[number]), error.text);

@@ -16,6 +16,10 @@ int read_clock(clockid_t clock, struct timespec *now) {
     return failed;
 }
 
+/* All but the last two characters of a signature. */
+#define SIGNATURE                                                                                  \
+    "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
+
 static const char *const answers[] = {
     "{\"id\":\"a.1\",\"token\":\"t|\\u00e9\\ud83d\\ude00\",\"feature\":\"cad\",\"count\":2,"
     "\"server\":"
@@ -35,6 +39,12 @@ static const char *const answers[] = {
     "\"removed\"},{\"status\":\"renewed\",\"license_code\":1}],\"proof\":{\"codes\":[\"\",\"LIC1."
     "e30.CC\"]}}",
     "1w 2.5 days3h",
+    "\xef\xbb\xbf> Dear Ann,=20\r\n> "
+    "LIC1.eyJmZWF0dXJlIjoiY2FkIiwibWFjaGluZSI6Ik0xIn0=\n=2E" SIGNATURE
+    "\xe2\x80\x94 \x96\nLIC1.eyJmZWF0dXJlIjoic2ltIiwidHJpYWxfZGF5cyI6MX0." SIGNATURE "AA",
+    "{\"id\":\"a\",\"feature\":\"cad\",\"machine\":\"M1-S3F9A02C1-N0C55A9D2-8E41\",\"count\":2,"
+    "\"starts\":\"2020-01-01\",\"expires\":\"9999-12-31\",\"options\":{\"a\":\"b\"}}",
+    "1 1800000000 86400 5000 0b2f6c1e-boot\n",
     "a=b\nreplaces=x",
     "{\"status\":503,\"code\":\"no_quorum\",\"detail\":\"\\u001b[31mno "
     "majority\",\"retry_after\":1.5}",
@@ -103,6 +113,31 @@ static void read_as_file(const char *text, struct seat *seat) {
     free(file.data);
 }
 
+/* Parse `text` as a license file in some encoding, as a code's fields, and as a trial record. */
+static void read_as_license(struct client *client, const char *text, struct seat *seat) {
+    static const char *const marks[] = {"", "", "\xff\xfe", "\xfe\xff"};
+    struct license_search search = {client, "1.0", NULL, NULL, &search.findings};
+    struct acquire_request acquire = {.wants = {{"cad", 1}}, .features = 1};
+    struct finding fields = {.json = (char *)json_validate(text)};
+    struct trial_record record;
+    struct text file = {0};
+    unsigned encoding = pick(4);
+    add(&file, marks[encoding]);
+    for (const char *at = text; *at; at++) {
+        add_bytes(&file, "", encoding == 3), add_bytes(&file, at, 1);
+        add_bytes(&file, "", encoding == 2 && at[1]);
+    }
+    if (!(file.data = realloc(file.data, file.size + 1))) exit(1);
+    read_codes(&search, text, (int)pick(2), &file);
+    free_seats(find_local(&search, acquire.wants, 1));
+    set_error(&acquire.why, LICRAFT_NO_SEATS, "%s", text);
+    explain_failure(&search, &acquire, 0, MAX_MESSAGE_BYTES - pick(251));
+    end_search(&search);
+    free(file.data);
+    check_local_terms(&search, &fields, seat);
+    parse_trial_record(text, &record), has_license_suffix(text);
+}
+
 static void read_everything(struct client *client, struct seat *seat, const char *text) {
     struct response response = {0};
     struct acquire_request acquire = {0};
@@ -131,6 +166,7 @@ static void read_everything(struct client *client, struct seat *seat, const char
     strcpy(claim.feature, want.feature);
     update_queue_position(&claim, (int)pick(2), json_member(response.body, "waiting"));
     read_as_file(text, &granted);
+    read_as_license(client, text, &granted);
     free(granted.options);
     version_covers(text, "R2026a SP1"), version_covers("v5.6.0-rc1", text);
     char *required, missing[OPTION_SIZE];
@@ -297,8 +333,17 @@ static void parse_durations(void) {
 
 static void show_traits(const char *root) {
     struct traits traits;
+    char id[LICRAFT_MACHINE_ID_SIZE];
     find_traits(&traits, root);
     for (int i = 0; i < traits.count; i++) puts(traits.hashes[i]);
+    puts(format_machine_id(&traits.id, id));
+}
+
+/* For each input line `LICENSED HERE`, print whether the two IDs are one machine. */
+static void compare_machines(void) {
+    char licensed[LICRAFT_MACHINE_ID_SIZE], here[LICRAFT_MACHINE_ID_SIZE];
+    while (scanf("%87s %87s", licensed, here) == 2)
+        printf("%d\n", is_licensed_machine(licensed, here));
 }
 
 /* For each input line with a saved clock reading and the current clocks, print the next reading. A
@@ -418,6 +463,7 @@ int main(int count, char **arguments) {
         else if (!strcmp(part, "durations")) parse_durations();
         else if (!strcmp(part, "proxies")) parse_proxies();
         else if (!strcmp(part, "traits")) show_traits(with);
+        else if (!strcmp(part, "machines")) compare_machines();
         else if (!strcmp(part, "moments")) follow_moments();
         else if (!strcmp(part, "ca_summary")) show_ca_summary(with);
         else if (!strcmp(part, "ca_days")) follow_ca_warning(with);
