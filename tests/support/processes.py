@@ -442,7 +442,10 @@ class ServerPool:
         vendor.
         """
         signer = key or self.vendor
-        codes = [make_code(signer, feature=f, count=n, pool=pool) for f, n in counts.items()]
+        codes = [
+            make_code(signer, feature=f, count=n, uncounted=n is None, pool=pool)
+            for f, n in counts.items()
+        ]
         codes += [make_code(signer, pool=pool, **asdict(price)) for price in prices]
         read = [read_code(code, [signer.public]) for code in codes]
         return write_license_file(pool, sequence, read)

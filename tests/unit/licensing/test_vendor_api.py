@@ -36,6 +36,12 @@ def test_import_loads_no_server_client_or_cli_modules():
     packages = {name.split(".")[1] for name in loaded if name.startswith("licraft.")}
     assert packages == {"core", "errors", "licensing", "offline", "schema", "util", "vendor"}
     utilities = {name.split(".")[2] for name in loaded if name.startswith("licraft.util.")}
-    assert utilities == {"atomic_files", "strict_yaml", "text_input", "value_parsing"}
+    assert utilities == {
+        "atomic_files",
+        "pasted_codes",
+        "strict_yaml",
+        "text_input",
+        "value_parsing",
+    }
     schemas = {name.split(".")[2] for name in loaded if name.startswith("licraft.schema.")}
     assert schemas == {"fields", "license_proofs", "licenses", "pool", "servers"}
