@@ -75,6 +75,10 @@ class UsageReportBuilder:
         self._ended: set[str] = set()
         self._open: dict[str, UsageEvent] = {}
         """The grants whose end has not been seen yet. Offline checkouts have no server."""
+        self._departures: dict[tuple[str, str], datetime] = {}
+        """When a checkout left a server, which may be partitioned and still expire it later."""
+        self._expiries: dict[tuple[str, str], datetime] = {}
+        """When a server expired a checkout, in case its log has that before the checkout's move."""
         self._repricings = RepricingLog()
         self._offline: dict[str, int] = {}
         """The time at which each offline checkout went offline."""
@@ -257,6 +261,10 @@ class UsageReportBuilder:
         return not self._feature or feature in ("", self._feature)
 
     def _process_end(self, line: UsageEvent) -> None:
+        if line.kind == "expired":
+            if self._has_left_server(line):
+                return
+            self._expiries[line.checkout, line.server] = line.time
         if line.checkout in self._held_checkouts:
             self._ended.add(line.checkout)
         end = self._ms_since_period_start(line.time)
@@ -265,6 +273,14 @@ class UsageReportBuilder:
             self._close_checkout(grant, end)
         else:
             self._add_checkout(line, end - int(line.seconds * 1000), end, 0)
+
+    def _has_left_server(self, end: UsageEvent) -> bool:
+        """Return whether an end event is for a checkout that its server no longer had."""
+        left = self._departures.pop((end.checkout, end.server), None)
+        known = self._open.get(end.checkout)
+        if left is None or (known is not None and known.server == end.server):
+            return False
+        return (end.time - left).total_seconds() <= end.seconds
 
     def _process_duplicate_grant(self, known: UsageEvent, line: UsageEvent) -> None:
         """Process a grant for a checkout ID that is already open."""
@@ -288,6 +304,7 @@ class UsageReportBuilder:
         elif line.kind == "reclaimed":
             lost = [id for id, grant in self._open.items() if grant.server == line.other]
             for id in lost:
+                self._departures[id, line.other] = line.time
                 self._close_checkout(self._open.pop(id), now)
         elif line.kind == "missed":
             self._missed[line.other or line.server] = now
@@ -300,8 +317,13 @@ class UsageReportBuilder:
 
     def _process_checkout_move(self, line: UsageEvent) -> None:
         known = self._open.get(line.checkout)
+        expired = self._expiries.pop((line.checkout, line.other), None)
+        self._departures[line.checkout, line.other] = line.time
         if known is not None:
             known.server = line.server
+        elif expired is not None:  # The time until then has been counted.
+            line.time = max(line.time, expired)
+            self._open[line.checkout] = line
         else:
             self._open[line.checkout] = line
             if not self._missed:  # It was granted before the log begins.
