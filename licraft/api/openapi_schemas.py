@@ -410,6 +410,7 @@ _DESCRIPTIONS_BY_TYPE = {
     "AuditLine.index": "The log index of the change",
     "PoolEvent.previous": "The units that a repriced checkout had before",
     "PoolEvent.at_cap": "Whether the denial, or the wait before the grant, was due to a cap",
+    "PoolEvent.silent": "The seconds from an expired checkout's last heartbeat to the event",
     "PoolEvent.server": "The server on which the event happened",
     "Check.usual": "The recent typical wait in seconds; null if nobody has waited",
     "OfflineView.since": "When the seats were checked out, by the pool clock",

@@ -54,7 +54,7 @@ _LISTING_LAG = timedelta(seconds=5)
 
 
 @dataclass(slots=True)
-class _ReplayedCheckout:
+class ReplayedCheckout:
     """The state of a checkout while its events are being replayed."""
 
     source_event: UsageEvent
@@ -64,6 +64,8 @@ class _ReplayedCheckout:
     last_seen: datetime
     offline: bool = False
     offline_since: datetime | None = None
+    silent_s: float = 0.0
+    """If it has expired: the time from its last heartbeat to its end, or 0 if that is unknown."""
 
 
 class CheckoutHistory:
@@ -260,7 +262,7 @@ class CheckoutHistory:
             key += line.product.feature, line.product.count
         row = self._loops.get(key)
         if row is None:
-            checkout = _ReplayedCheckout(line, start, [line.server], end)
+            checkout = ReplayedCheckout(line, start, [line.server], end)
             row = self._loops[key] = self._add_row(checkout, end, "returned", None)
             row.kind, row.checkouts = "loop", 0
         row.checkouts += line.times
@@ -268,12 +270,12 @@ class CheckoutHistory:
 
     # -- replaying the events of one checkout ID -----------------------------------------------
 
-    def _replay_checkout_events(self, history: list[UsageEvent]) -> _ReplayedCheckout | None:
+    def _replay_checkout_events(self, history: list[UsageEvent]) -> ReplayedCheckout | None:
         """Replay the events of one checkout ID, which may have been reused several times.
 
         Adds a row for each checkout that ended, and returns the one that is still open, if any.
         """
-        current: _ReplayedCheckout | None = None
+        current: ReplayedCheckout | None = None
         last_end: datetime | None = None
         for line in sorted(history, key=attrgetter("time")):
             if current and (lost := self._find_reclaim_time(current)) and lost < line.time:
@@ -294,13 +296,14 @@ class CheckoutHistory:
                 continue
             elif line.kind != "offline" and line.server not in current.servers:
                 current.servers.append(line.server)
+            current.silent_s = line.silent
             self._close_checkout(current, line.time, status, line.reason)
             current, last_end = None, line.time
         return current
 
     def _apply_event_to_checkout(
-        self, current: _ReplayedCheckout | None, line: UsageEvent, *, resumed: bool
-    ) -> _ReplayedCheckout:
+        self, current: ReplayedCheckout | None, line: UsageEvent, *, resumed: bool
+    ) -> ReplayedCheckout:
         """Update a checkout from one event, and return the checkout that is now open.
 
         The event is a grant, a move to another server, or the start of offline use.
@@ -316,7 +319,7 @@ class CheckoutHistory:
             return _checkout_from_grant(line)
         if current is None:
             servers = [line.other] if line.other and not resumed else []
-            current = _ReplayedCheckout(line, line.time if resumed else None, servers, line.time)
+            current = ReplayedCheckout(line, line.time if resumed else None, servers, line.time)
             self._request_earlier_events_for_grant(current, _LATEST)
         current.last_seen = line.time
         if line.kind == "offline":
@@ -325,11 +328,11 @@ class CheckoutHistory:
             current.servers.append(line.server)
         return current
 
-    def _request_earlier_events_for_grant(self, checkout: _ReplayedCheckout, end: datetime) -> None:
+    def _request_earlier_events_for_grant(self, checkout: ReplayedCheckout, end: datetime) -> None:
         if end > self._begin and self._matches_user_filter(checkout.source_event):
             self.needs_earlier_events = True
 
-    def _find_reclaim_time(self, checkout: _ReplayedCheckout) -> datetime | None:
+    def _find_reclaim_time(self, checkout: ReplayedCheckout) -> datetime | None:
         """Return when the pool took back the seats of the failed server that had this checkout.
 
         Return None if that never happened.
@@ -340,7 +343,7 @@ class CheckoutHistory:
 
     # -- checkouts without an end in the log ---------------------------------------------------
 
-    def _add_unended_checkout(self, checkout: _ReplayedCheckout, now: datetime) -> None:
+    def _add_unended_checkout(self, checkout: ReplayedCheckout, now: datetime) -> None:
         """Add the report row for a checkout whose end is not in the usage log."""
         live = self._live.get(checkout.source_event.checkout)
         if live is None and (lost := self._find_reclaim_time(checkout)):
@@ -352,7 +355,7 @@ class CheckoutHistory:
         else:
             self._close_with_unknown_end(checkout, now)
 
-    def _is_unlisted_checkout_still_held(self, checkout: _ReplayedCheckout) -> bool:
+    def _is_unlisted_checkout_still_held(self, checkout: ReplayedCheckout) -> bool:
         """Guess whether a checkout with no logged end is still held.
 
         This is for checkouts that are also missing from the pool's list of current checkouts. There
@@ -373,7 +376,7 @@ class CheckoutHistory:
             return checkout.last_seen > as_of - _LISTING_LAG
         return _first_time_after(self._gaps, checkout.last_seen) is None
 
-    def _close_with_unknown_end(self, checkout: _ReplayedCheckout, until: datetime) -> None:
+    def _close_with_unknown_end(self, checkout: ReplayedCheckout, until: datetime) -> None:
         """Add a report row for a checkout that ended at an unknown time before `until`.
 
         The end event was lost in a server outage or in a gap in the usage log. The checkout is
@@ -393,7 +396,7 @@ class CheckoutHistory:
         ):
             return
         if min(until, *firsts) >= self._begin:
-            self._add_row(checkout, None, "unknown", None)
+            self._record_checkout(checkout, None, "unknown", None)
         elif until > self._begin and (
             self._held is None or any(_first_time_after(times, self._begin) for times in occasions)
         ):
@@ -403,7 +406,7 @@ class CheckoutHistory:
         """Add a checkout that the pool currently has but whose grant is not among the events."""
         about = UsageEvent("", line.time, "", "", line.feature, line.count, line.checkout)
         about.client, about.product = None if hide_names else line.client, line.product
-        checkout = _ReplayedCheckout(
+        checkout = ReplayedCheckout(
             about, line.time, [line.server] if line.server else [], line.time
         )
         if not line.server:
@@ -412,17 +415,17 @@ class CheckoutHistory:
             self._request_earlier_events_for_grant(checkout, _LATEST)
         self._add_open_checkout(checkout, now)
 
-    def _add_open_checkout(self, checkout: _ReplayedCheckout, now: datetime) -> None:
+    def _add_open_checkout(self, checkout: ReplayedCheckout, now: datetime) -> None:
         self._note_checkout_and_names_seen(checkout.source_event)
         if self._began_before_period_end(checkout) and self._matches_user_filter(
             checkout.source_event
         ):
-            self._add_row(checkout, None, "open", now)
+            self._record_checkout(checkout, None, "open", now)
 
     # -- rows ---------------------------------------------------------------------------------
 
     def _close_checkout(
-        self, checkout: _ReplayedCheckout, end: datetime, status: CheckoutStatus, reason: str = ""
+        self, checkout: ReplayedCheckout, end: datetime, status: CheckoutStatus, reason: str = ""
     ) -> None:
         """Add the row for a checkout that has ended, if it was held during the period."""
         about, start = checkout.source_event, checkout.start
@@ -435,8 +438,7 @@ class CheckoutHistory:
             and self._began_before_period_end(checkout)
             and self._matches_user_filter(about)
         ):
-            row = self._add_row(checkout, end, status, end)
-            row.reason = reason if status == "revoked" else ""
+            self._record_checkout(checkout, end, status, end, reason if status == "revoked" else "")
         elif about.product is not None:
             self._repricings.take_steps(about, 0, unix_ms(end))  # This frees their memory.
 
@@ -445,7 +447,7 @@ class CheckoutHistory:
         self._has_checkouts = True
         self._has_names |= bool(who.user or who.host)
 
-    def _began_before_period_end(self, checkout: _ReplayedCheckout) -> bool:
+    def _began_before_period_end(self, checkout: ReplayedCheckout) -> bool:
         """Return whether a checkout began before the end of the period, as far as the log shows."""
         if checkout.start is not None:
             return checkout.start < self._end
@@ -456,9 +458,20 @@ class CheckoutHistory:
     def _matches_user_filter(self, line: UsageEvent) -> bool:
         return not self._user or matches_user(self._user, (line.client or _NOBODY).user)
 
+    def _record_checkout(
+        self,
+        checkout: ReplayedCheckout,
+        end: datetime | None,
+        status: CheckoutStatus,
+        held_until: datetime | None,
+        reason: str = "",
+    ) -> None:
+        """Record a checkout that was held during the period. `UsageMeter` overrides this."""
+        self._add_row(checkout, end, status, held_until).reason = reason
+
     def _add_row(
         self,
-        checkout: _ReplayedCheckout,
+        checkout: ReplayedCheckout,
         end: datetime | None,
         status: CheckoutStatus,
         held_until: datetime | None,
@@ -548,28 +561,28 @@ def _get_checkout_end_status(line: UsageEvent) -> CheckoutStatus | None:
     return _ENDS.get(line.kind)
 
 
-def _checkout_from_grant(grant: UsageEvent) -> _ReplayedCheckout:
-    return _ReplayedCheckout(grant, grant.time, [grant.server], grant.time)
+def _checkout_from_grant(grant: UsageEvent) -> ReplayedCheckout:
+    return ReplayedCheckout(grant, grant.time, [grant.server], grant.time)
 
 
-def _reconstruct_checkout_from_end_event(end: UsageEvent) -> _ReplayedCheckout:
+def _reconstruct_checkout_from_end_event(end: UsageEvent) -> ReplayedCheckout:
     """Reconstruct a checkout for which the log has only the end event."""
     if end.kind == "offline":
-        return _ReplayedCheckout(end, None, [], end.time, offline=True)
+        return ReplayedCheckout(end, None, [], end.time, offline=True)
     try:
         start = end.time - timedelta(seconds=end.seconds)
     except OverflowError:
-        return _ReplayedCheckout(end, None, [end.server], end.time)
-    return _ReplayedCheckout(end, start, [end.server], end.time)
+        return ReplayedCheckout(end, None, [end.server], end.time)
+    return ReplayedCheckout(end, start, [end.server], end.time)
 
 
-def _has_left_server(checkout: _ReplayedCheckout, server: str) -> bool:
+def _has_left_server(checkout: ReplayedCheckout, server: str) -> bool:
     """Return whether a checkout was once on `server` and has since moved or gone offline."""
     return server in checkout.servers and (checkout.offline or server != checkout.servers[-1])
 
 
 def _filter_events_since_checkout_start(
-    checkout: _ReplayedCheckout, history: Iterable[UsageEvent]
+    checkout: ReplayedCheckout, history: Iterable[UsageEvent]
 ) -> list[UsageEvent]:
     """Return the events in `history` from the start of `checkout` onward.
 

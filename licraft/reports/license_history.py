@@ -28,10 +28,19 @@ class LicenseChangeLog:
         """
         self._changes.append((time, changed))
 
-    def history_for(self, feature: str, today: int | None) -> LicensedSeatHistory:
+    @property
+    def features(self) -> set[str]:
+        """The features whose licensed seats have changed."""
+        return {feature for _, changed in self._changes for feature in changed or ()}
+
+    def history_for(
+        self, feature: str, today: int | None, *, strict: bool = False
+    ) -> LicensedSeatHistory:
         """Return how the number of licensed seats of a feature changed over time.
 
         The history is reconstructed backward from `today`, the current number of seats, if known.
+        With `strict`, the seats are unknown between two changes that contradict each other, which
+        means that the log is missing a change.
         """
         found: LicensedSeatHistory = []
         seats = today
@@ -40,7 +49,8 @@ class LicenseChangeLog:
                 found.append((time, seats))
                 seats = None
             elif (change := changed.get(feature)) is not None:
-                found.append((time, change.after))
+                is_doubtful = strict and seats not in (None, change.after)
+                found.append((time, None if is_doubtful else change.after))
                 seats = change.before
         return [*found, (-math.inf, seats)]
 

@@ -66,6 +66,7 @@ class UsageEvent(Struct, gc=False, omit_defaults=True):
     product: LoggedProduct | None = None
     previous: Annotated[int, Meta(ge=0, le=MAX_SEATS)] = 0
     at_cap: bool = False
+    silent: Annotated[float, Meta(ge=0, le=1e10)] = 0.0
 
     @property
     def changes_running_checkout(self) -> bool:

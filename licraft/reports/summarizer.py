@@ -211,7 +211,8 @@ def _describe_edge(line: UsageEvent) -> tuple[int, int, int]:
 
 
 def _drop_unused_fields(line: UsageEvent) -> UsageEvent:
-    return line if line.kind == "missed" else msgspec.structs.replace(line, text="", help="")
+    needs_text = line.kind in ("missed", "server")
+    return line if needs_text else msgspec.structs.replace(line, text="", help="")
 
 
 def _example_key(line: UsageEvent) -> tuple[str, str, bool]:

@@ -114,6 +114,7 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     product: FeatureCount | None = None  # what the seats pay for, if they are units
     previous: int = 0  # repriced: the units that the checkout had before
     at_cap: bool = False  # a denial, or the wait before a grant, was due to the product's cap
+    silent: float = 0.0  # expired: the seconds since the checkout's last heartbeat
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""

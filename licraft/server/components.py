@@ -325,7 +325,7 @@ class AdminComponents:
             holders,
         )
         self.usage_reports = UsageReportService(
-            context, views, clients.offline.list_seats, events, usage_log
+            context, views, clients.offline.list_seats, events, usage_log, responses.check_can_serve
         )
         self.ldap = changes.ldap
         self.policy_preview = PolicyPreviewer(context, views, changes.ldap)

@@ -197,7 +197,9 @@ class FakeLicenseServer:
                 list_waiting=self.queue, move_to_front=self.move_to_front_of_queue
             ),
             history=SimpleNamespace(recent_history=self.history),
-            usage_reports=SimpleNamespace(get_report=self.usage_report),
+            usage_reports=SimpleNamespace(
+                get_report=self.usage_report, get_statement=self.usage_report
+            ),
             backups=SimpleNamespace(create_backup=self.saved, restore=self.restore),
             pool_held=MagicMock(),
             feature_changes=stub_component(changes_since=FeatureChanges),

@@ -1,4 +1,4 @@
-"""Routes for the usage history, the usage log and usage reports."""
+"""Routes for the usage history, the usage log, usage reports and usage statements."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from licraft.schema.events import PoolEvent
 from licraft.schema.history import History
 from licraft.schema.problems import Problem
 from licraft.schema.usage_report import Counting, UsageLogFile, UseSheet
+from licraft.schema.usage_statement import MONTH_PATTERN, SignedStatement
 from licraft.server.license_server import LicenseServer
 
 _Hours = Annotated[str, Meta(pattern=r"^([1-9]|1[0-9]|2[0-4])$(?!\n)")]
@@ -23,6 +24,9 @@ _Span = Literal["7d", "30d", "12m", "18m", "yesterday"]
 _Day = Annotated[str, Meta(pattern=r"^[0-9]{4}-[0-9]{2}-[0-9]{2}$(?!\n)")]
 _Zone = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_+/-]{1,64}$(?!\n)")]
 _File = Annotated[str, Meta(min_length=1, max_length=256)]
+_Month = Annotated[str, Meta(pattern=MONTH_PATTERN)]
+_Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
+_Features = Annotated[str, Meta(min_length=1, max_length=4096)]
 
 
 def _read_usage_log(
@@ -104,6 +108,21 @@ ROUTES: tuple[Route, ...] = (
             Parameter("zone", "query", _Zone, "The time zone of the days", "Europe/Berlin"),
         ),
     ),
+    Route(
+        name="usage_statement",
+        method="GET",
+        path="/v1/usage/statement",
+        access=AccessLevel.ADMIN,
+        summary="Get a month's signed usage statement; 202 while it is being computed",
+        handler=lambda server, _, parameters: server.admin.usage_reports.get_statement(parameters),
+        responses={200: SignedStatement, 202: Counting},
+        problems={429: (DenialCode.OVERLOADED,), 503: (DenialCode.DRAINING, DenialCode.NO_QUORUM)},
+        parameters=(
+            Parameter("month", "query", _Month, "The UTC month; last month by default", "2026-10"),
+            Parameter("previous", "query", _Hash, "The previous statement's hash", "5f" * 32),
+            Parameter("features", "query", _Features, "Only these features, one per line", "cad"),
+        ),
+    ),
 )
 
 FIELD_DESCRIPTIONS = {
@@ -148,6 +167,34 @@ FIELD_DESCRIPTIONS = {
     "DeniedAsker.first": "The time of the first denial, in the report's time zone",
     "DeniedAsker.last": "The time of the last denial",
     "DeniedAsker.text": "The message of the last denial",
+    "SignedStatement.statement": "The signed content",
+    "SignedStatement.signature": "The Ed25519 signature of the pool's key, in base64url",
+    "UsageStatement.version": "The version of the statement's format",
+    "UsageStatement.pool": "The name of the pool",
+    "UsageStatement.pool_key": "The public key of the pool",
+    "UsageStatement.instance": "The pool's instance ID, which changes with each restore",
+    "UsageStatement.month": "The calendar month, in UTC",
+    "UsageStatement.created": "When the statement was computed, in UTC",
+    "UsageStatement.previous": "The hash of the previous month's statement; empty for the first",
+    "UsageStatement.features": "The features that were licensed or used in the month",
+    "UsageStatement.gaps": "The reasons why the figures may be incomplete",
+    "StatementFeature.licensed": "The licensed seats at the start of the month, and each change",
+    "StatementFeature.peak": "The most seats in use at one time",
+    "StatementFeature.seat_hours": "Seats multiplied by hours of use",
+    "StatementFeature.peak_above": "The most seats in use above the number licensed at the time",
+    "StatementFeature.seat_hours_above": "The part of `seat_hours` above the licensed number",
+    "StatementFeature.products": "The products that were paid with this feature",
+    "StatementProduct.product": "The name of the product",
+    "StatementProduct.peak": "The most seats of the product in use at one time",
+    "StatementProduct.seat_hours": "The product's seats multiplied by hours of use",
+    "StatementProduct.unit_hours": "The product's part of the feature's `seat_hours`",
+    "LicensedPeriod.since": "When this number began to apply, in UTC",
+    "LicensedPeriod.seats": "The licensed seats, without overdraft; null if uncounted or unknown",
+    "LicensedPeriod.uncounted": "Whether the feature had no limit",
+    "StatementGap.kind": "The cause, such as `no_log` or `server_down`",
+    "StatementGap.begin": "The start of the affected time, in UTC",
+    "StatementGap.end": "The end of the affected time, in UTC",
+    "StatementGap.count": "How many events, lines, checkouts, features or incidents it concerns",
     "UsageLogFile.file": "The name with which `/v1/usage?file=` returns the file's events",
     "UsageLogFile.summary": "An internal format, in Base64; empty if the events must be read",
     "Counting.done": "The fraction of the usage log that has been read, from 0 to 1",
@@ -158,6 +205,32 @@ FIELD_DESCRIPTIONS = {
 EXAMPLES: dict[str, Any] = {
     "UsageLogFile": {"file": "alpha/usage-000012-2026-11-21", "summary": ""},
     "Counting": {"done": 0.4, "behind": 0},
+    "SignedStatement": {
+        "statement": {
+            "version": 1,
+            "pool": "acme",
+            "pool_key": "Zt0kqVt3oCzVvJ8uG0m1Yb7nH2eXw5sLr9dPaQ4fTiE",
+            "instance": "3f9c2a71be04",
+            "month": "2026-10",
+            "created": "2026-11-01T06:00:00Z",
+            "previous": "",
+            "features": [
+                {
+                    "feature": "cad",
+                    "licensed": [
+                        {"since": "2026-10-01T00:00:00Z", "seats": 10, "uncounted": False}
+                    ],
+                    "peak": 12,
+                    "seat_hours": 1480.5,
+                    "peak_above": 2,
+                    "seat_hours_above": 6.25,
+                    "products": [],
+                }
+            ],
+            "gaps": [],
+        },
+        "signature": "bW9udGhseQ...",
+    },
     "UseSheet": {
         "server": "alpha",
         "time": "2026-11-21T12:00:00Z",

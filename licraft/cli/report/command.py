@@ -24,6 +24,7 @@ from licraft.cli.common.output import (
     sanitize_for_terminal,
 )
 from licraft.cli.common.param_types import DateParam
+from licraft.cli.report.statement import statement
 from licraft.cli.report.time_options import DateOrTimeParam, PartialDateTime
 from licraft.errors import UnknownFeature
 from licraft.util.user_host_matching import canonical_host_names, canonical_user_names
@@ -85,6 +86,9 @@ def report() -> None:
     from licraft.reports.log_summary import SINGLE_THREADED_NUMPY
 
     os.environ.update(SINGLE_THREADED_NUMPY)
+
+
+report.add_command(statement)
 
 
 @report.command()

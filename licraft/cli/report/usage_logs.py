@@ -226,7 +226,7 @@ def stream_response_body(pool: PoolOptions, url: str, path: str) -> Iterator[byt
     http = PlainHttp(lambda: tls_context(pool.verify), _CONNECT_TIMEOUT_S, _RESPONSE_TIMEOUT_S)
     try:
         with http.open("GET", url, path, pool.token) as response:
-            if response.status != 200:
+            if response.status not in (200, 202):
                 raise _error_from_response(url, response.status, response.read())
             if response.headers.get_content_type() == "text/html":
                 raise PoolUnavailable(f"{url}: sent an HTML page instead of the usage log")

@@ -1,4 +1,4 @@
-"""Handler for usage reports, which are computed one at a time in a child process.
+"""Handler for usage reports and statements, which are computed one at a time in a child process.
 
 A one-year report takes seconds of CPU time, or a minute if the log has no summaries yet. In the
 server process that would delay checkouts and lease renewals, even in a separate thread. The thread
@@ -24,6 +24,7 @@ import msgspec
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import ProposalError
+from licraft.licensing.statements import sign_statement
 from licraft.reports.log_summary import SINGLE_THREADED_NUMPY
 from licraft.reports.periods import EARLIEST_DATE, default_first_day
 from licraft.schema.checkouts import AuthorizationList
@@ -31,14 +32,23 @@ from licraft.schema.events import EventKind
 from licraft.schema.offline import OfflineList
 from licraft.schema.problems import Problem
 from licraft.schema.usage_report import Counting
+from licraft.schema.usage_statement import (
+    STATEMENT_VERSION,
+    MonthlyUsage,
+    SignedStatement,
+    UsageStatement,
+    add_months,
+)
 from licraft.server.admin.views import PoolViews
 from licraft.server.consensus.background_tasks import IntervalTimer
+from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.usage.report_jobs import (
     EXIT_OUT_OF_MEMORY,
     ReportDateRange,
     ReportJob,
+    StatementJob,
     SummaryJob,
 )
 from licraft.server.usage.summary_files import (
@@ -47,6 +57,7 @@ from licraft.server.usage.summary_files import (
     remove_orphaned_summaries,
 )
 from licraft.server.usage.usage_log import UsageLog
+from licraft.util.clock import format_timestamp
 
 log = logging.getLogger(__name__)
 
@@ -69,7 +80,19 @@ installed.
 _LICENSES = 10
 _WORKAROUND_HINT = "request fewer days, or run `licraft report usage` on another machine"
 
-ReportResult = msgspec.Raw | Problem
+ReportResult = msgspec.Raw | SignedStatement | Problem
+
+
+@dataclass(frozen=True, slots=True)
+class _StatementRequest:
+    """All that a caller chooses about a usage statement. The figures come only from the log."""
+
+    month: str
+    previous: str
+    features: tuple[str, ...]
+
+
+_ReportKey = tuple[ReportDateRange | _StatementRequest, int]
 
 
 @dataclass(slots=True)
@@ -131,13 +154,15 @@ class UsageReportService:
         offline: Callable[[], OfflineList],
         events: EventStream,
         usage_log: UsageLog,
+        check_can_serve: Callable[[], Problem | None],
     ) -> None:
+        self._check_can_serve = check_can_serve
         self._context = context
         self._views = views
         self._offline = offline
         self._usage_log = usage_log
-        self._reports: dict[tuple[ReportDateRange, int], _CachedReport] = {}
-        """Keyed by date range and license sequence number, in the order in which they were
+        self._reports: dict[_ReportKey, _CachedReport] = {}
+        """Keyed by request and license sequence number, in the order in which they were
         requested.
         """
         self._lock = asyncio.Lock()
@@ -161,8 +186,30 @@ class UsageReportService:
         days = parse_date_range(parameters, self._context.clock.wall())
         if isinstance(days, Problem):
             return days
+        return await self._await_report((days, self._context.state.license.sequence))
+
+    async def get_statement(
+        self, parameters: Mapping[str, str]
+    ) -> ReportResult | tuple[int, Counting]:
+        """Return the signed usage statement for a `month`, or 202 while it is being computed."""
+        # A server without a quorum may be missing the events of the others.
+        if (problem := self._check_can_serve()) is not None:
+            return problem
+        current = format_timestamp(self._context.clock.wall())[:7]
+        month = parameters.get("month") or add_months(current, -1)
+        if month > current:
+            return _invalid_parameter_error(
+                "month", f"{month} has not begun: it is {current} (UTC)"
+            )
+        features = tuple(filter(None, parameters.get("features", "").split("\n")))
+        key = _StatementRequest(month, parameters.get("previous", ""), features), 0
+        found = await self._await_report(key)
+        if not isinstance(found, tuple):
+            self._reports.pop(key, None)  # Whoever asks again may have fixed the cause of a gap.
+        return found
+
+    async def _await_report(self, key: _ReportKey) -> ReportResult | tuple[int, Counting]:
         self._evict_cached_reports()
-        key = days, self._context.state.license.sequence
         if key not in self._reports:
             if len(self._pending_tasks()) >= MOST_OPEN:
                 detail = f"{MOST_OPEN} other reports are being computed: try again shortly"
@@ -236,18 +283,24 @@ class UsageReportService:
             if key in kept[:-MOST_KEPT] or self._reports[key].kept_until_s <= self._context.now():
                 del self._reports[key]
 
-    async def _compute_report(self, key: tuple[ReportDateRange, int]) -> ReportResult:
+    async def _compute_report(self, key: _ReportKey) -> ReportResult:
+        request = key[0]
+        hint = f"; {_WORKAROUND_HINT}" if isinstance(request, ReportDateRange) else ""
         self._summary_child.kill()  # The report comes first, and builds any summaries it needs.
         async with self._lock:
             begun_s = self._context.now()
             self._child = child = _ReportProcess()
             try:
                 async with asyncio.timeout(REPORT_TIMEOUT_S):
-                    job = await self._build_report_job(key[0])
+                    job = await (
+                        self._build_statement_job(request)
+                        if isinstance(request, _StatementRequest)
+                        else self._build_report_job(request)
+                    )
                     status, last = await asyncio.to_thread(child.run, msgspec.json.encode(job))
             except TimeoutError:
                 return self._log_failure_and_build_error(
-                    f"it takes over {REPORT_TIMEOUT_S / 60:g} minutes; {_WORKAROUND_HINT}"
+                    f"it takes over {REPORT_TIMEOUT_S / 60:g} minutes{hint}"
                 )
             except OSError as fault:
                 return self._log_failure_and_build_error(
@@ -257,26 +310,69 @@ class UsageReportService:
                 child.kill()
                 self._reports[key].kept_until_s = self._context.now() + KEPT_S
         if status == EXIT_OUT_OF_MEMORY:
-            return self._log_failure_and_build_error(
-                f"it needs too much memory; {_WORKAROUND_HINT}"
-            )
+            return self._log_failure_and_build_error(f"it needs too much memory{hint}")
         if status < 0:
             return self._log_failure_and_build_error(
-                f"the report process was killed by signal {-status}; {_WORKAROUND_HINT}"
+                f"the report process was killed by signal {-status}{hint}"
             )
         if status or not last.startswith(b"{"):
             return self._log_failure_and_build_error(
                 last[:200].decode(errors="replace") or f"status {status}"
             )
         self._reports[key].kept_until_s += min(3600, KEPT_TIMES * (self._context.now() - begun_s))
+        if isinstance(request, _StatementRequest) and isinstance(job, StatementJob):
+            return self._sign_statement(request, job, msgspec.json.decode(last, type=MonthlyUsage))
         return msgspec.Raw(last)
 
-    async def _build_report_job(self, days: ReportDateRange) -> ReportJob:
-        context, now_s = self._context, self._context.clock.wall()
-        listed: AuthorizationList | Problem | None = None
+    async def _list_checkouts(self) -> AuthorizationList | None:
         # On failure, the usage log alone determines which checkouts are still held.
         with suppress(ProposalError):
             listed = await self._views.list_checkouts(None, None, None)
+            return listed if isinstance(listed, AuthorizationList) else None
+        return None
+
+    async def _build_statement_job(self, request: _StatementRequest) -> StatementJob:
+        context, listed = self._context, await self._list_checkouts()
+        await self._usage_log.flush()
+        state, reachable = context.state, {context.name, *context.raft_status().connected}
+        return StatementJob(
+            request.month,
+            request.features,
+            str(self._directory),
+            context.clock.wall(),
+            {seats.feature: seats.entitled for seats in state.table.features.values()},
+            listed,
+            self._offline().seats,
+            [name for name in state.voters if name not in reachable],
+            [(each.backup_s, each.restored_s) for each in state.instances if each.restored_s],
+            bool(self._usage_log.alerts),
+        )
+
+    def _sign_statement(
+        self, request: _StatementRequest, job: StatementJob, usage: MonthlyUsage
+    ) -> SignedStatement | Problem:
+        state = self._context.state
+        known = {*job.licensed, *(use.feature for use in usage.features)}
+        if unknown := [name for name in request.features if name not in known]:
+            detail = f"the pool has no feature {unknown[0]}; for a product, name what pays for it"
+            return _invalid_parameter_error("features", detail)
+        key = PoolKey(state.secret)
+        statement = UsageStatement(
+            STATEMENT_VERSION,
+            state.pool,
+            key.public,
+            state.instances[-1].id,
+            request.month,
+            format_timestamp(job.now_s),
+            request.previous,
+            usage.features,
+            usage.gaps,
+        )
+        return sign_statement(statement, key.sign)
+
+    async def _build_report_job(self, days: ReportDateRange) -> ReportJob:
+        context, now_s = self._context, self._context.clock.wall()
+        listed = await self._list_checkouts()
         features = [
             seats for seats in context.state.table.features.values() if not seats.is_removed
         ]
@@ -287,7 +383,7 @@ class UsageReportService:
             now_s,
             {seats.feature: seats.shown_in_service for seats in features},
             {seats.feature: seats.entitled for seats in features},
-            listed if isinstance(listed, AuthorizationList) else None,
+            listed,
             self._offline().seats,
             list(self._licenses),
             self._usage_log.problem_notes,

@@ -209,11 +209,17 @@ class EventStream:
                 product=product_view(checkout.product),
                 previous=noted.previous,
                 at_cap=noted.at_cap,
+                silent=self._measure_silence(noted) if noted.kind is EventKind.EXPIRED else 0.0,
             )
         if not oldest:
             oldest.clear()  # Shrink the table, or Python would keep scanning its deleted slots.
             if self._older_backlog:
                 self._older_backlog.popleft()
+
+    def _measure_silence(self, expiry: _BacklogEntry) -> float:
+        """Return how long a checkout had been without a heartbeat when it expired."""
+        queued_s = self._clock.wall() - expiry.at_s
+        return _round_duration(self._clock.now() - queued_s - expiry.checkout.heard_s)
 
     def _create_event(self, kind: EventKind, at_s: float, *rest: Any, **named: Any) -> PoolEvent:
         self._emitted_count += 1

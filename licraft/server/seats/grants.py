@@ -426,7 +426,9 @@ class GrantManager:
         for checkout in self.ledger.expire(now, lasts_s):
             self.tombstones.mark_lost(checkout.id)
             if is_step_checkout(checkout.id):
+                heard_s = checkout.heard_s
                 self.ledger.grant(checkout, now)
+                checkout.heard_s = heard_s  # The event reports the last real heartbeat.
                 self._check_in_job_step(checkout.id, EventKind.EXPIRED)
                 continue
             self._persist_checkout_end(checkout.id)

@@ -151,6 +151,13 @@ def list_usage_files(directory: Path) -> list[Path]:
     return [*list_usage_files(directory / EARLIER), *own]
 
 
+def find_missing_files(directory: Path) -> Iterator[tuple[str, str]]:
+    """Yield the day before and the day after each run of files that was deleted from the middle."""
+    for before, after in pairwise(list_usage_files(directory)):
+        if _file_number(after) > (_file_number(before) + 1 if before.parent == after.parent else 1):
+            yield _last_day(before), _first_day(after)
+
+
 def first_event_time(directory: Path) -> str:
     """Return the timestamp of the first event in a usage log directory, or "" if none."""
     return line_timestamp(next(filter(None, read_time_range(directory, "", "")), b""))

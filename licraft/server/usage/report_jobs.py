@@ -46,6 +46,23 @@ class ReportJob(msgspec.Struct, tag=True):
     """Problems with the usage log. If there are any, the log may be missing the latest events."""
 
 
+class StatementJob(msgspec.Struct, tag=True):
+    """A request for the figures of a usage statement, with data that only the server has."""
+
+    month: str
+    features: tuple[str, ...]
+    """The features to include. If there are none, all are included."""
+    folder: str
+    now_s: float
+    licensed: dict[str, int]
+    listed: AuthorizationList | None
+    offline: list[OfflineView]
+    unreachable: list[str]
+    restores: list[tuple[int, int]]
+    """For each restore of the pool: the time of the backup, and the time of the restore."""
+    is_log_failing: bool
+
+
 class SummaryJob(msgspec.Struct, tag=True):
     """A request to build the summaries of these log files."""
 

@@ -2,7 +2,8 @@
 
 The process reads a `ReportJob` from standard input. It periodically prints its progress as a
 fraction, one per line, and finally prints the report (a `UseSheet`) as one line of JSON. For a
-`SummaryJob`, it stores summaries and prints nothing.
+`StatementJob`, that line is a `MonthlyUsage`. For a `SummaryJob`, it stores summaries and prints
+nothing.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ from licraft.schema.usage_report import UseSheet
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.log_files import read_time_range
 from licraft.server.usage.log_parts import load_or_build_summary, read_log_parts
-from licraft.server.usage.report_jobs import EXIT_OUT_OF_MEMORY, ReportJob, SummaryJob
+from licraft.server.usage.report_jobs import EXIT_OUT_OF_MEMORY, ReportJob, StatementJob, SummaryJob
+from licraft.server.usage.statement_usage import compute_monthly_usage
 from licraft.util.clock import format_timestamp
 
 MEMORY_LIMIT_BYTES = 1 << 30
@@ -91,6 +93,10 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
     return found
 
 
+def _print_progress(done: float) -> None:
+    print(f"{min(max(done, 0), 1):.2f}", flush=True)
+
+
 def _limit_own_resources() -> None:
     """Lower this process's priority and limit its CPU time and memory, where possible."""
     with suppress(OSError):
@@ -114,13 +120,19 @@ def main() -> None:
     """Read a job from standard input, run it, and write any report to standard output."""
     _limit_own_resources()
     gc.disable()  # The collector would scan millions of events that contain no cycles.
-    job = msgspec.json.Decoder(ReportJob | SummaryJob).decode(sys.stdin.buffer.read())
+    job = msgspec.json.Decoder(ReportJob | StatementJob | SummaryJob).decode(
+        sys.stdin.buffer.read()
+    )
     try:
         if isinstance(job, SummaryJob):
             for file in job.files:
                 load_or_build_summary(Path(file))
             return
-        found = compute_report(job, lambda done: print(f"{min(max(done, 0), 1):.2f}", flush=True))
+        found = (
+            compute_report(job, _print_progress)
+            if isinstance(job, ReportJob)
+            else compute_monthly_usage(job, _print_progress)
+        )
         sys.stdout.buffer.write(msgspec.json.encode(found) + b"\n")
     except MemoryError:
         os._exit(EXIT_OUT_OF_MEMORY)

@@ -160,8 +160,8 @@ class UsageLog:
         files = select_files(self._directory, begin, end)
         return self._stream(block for file in files if file.name == name for block in file.read())
 
-    async def _stream(self, batches: Iterator[bytes]) -> AsyncIterator[bytes]:
-        """Write the latest events, then yield `batches`, which are read in a thread."""
+    async def flush(self) -> None:
+        """Write the latest events now."""
         # After a failed write, the retry keeps its own schedule.
         if self._writing is not None:
             await asyncio.wait([self._writing])
@@ -170,6 +170,10 @@ class UsageLog:
                 asyncio.create_task(self._write_new_events(flush=True))
             )
             await asyncio.wait([self._writing])
+
+    async def _stream(self, batches: Iterator[bytes]) -> AsyncIterator[bytes]:
+        """Write the latest events, then yield `batches`, which are read in a thread."""
+        await self.flush()
         async with self._readers:
             while (batch := await asyncio.to_thread(next, batches, None)) is not None:
                 if batch:

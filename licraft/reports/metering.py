@@ -1,0 +1,296 @@
+"""Computation of the figures and gaps of a usage statement.
+
+A usage report helps to plan capacity, so it counts a seat until it is free again, and guesses where
+the log is incomplete. A statement is the basis of an invoice. It counts only the time for which the
+log has evidence, and declares the rest as gaps.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime, timedelta
+from itertools import groupby, pairwise
+from operator import attrgetter
+from typing import NamedTuple
+
+import numpy as np
+
+from licraft.core.license import UNCOUNTED_SEATS
+from licraft.reports.checkout_rows import CheckoutStatus
+from licraft.reports.checkouts import CheckoutHistory, ReplayedCheckout
+from licraft.reports.columns import Integers
+from licraft.reports.feature_timeline import HOUR_MS, sum_by_index
+from licraft.reports.license_history import LicenseChangeLog
+from licraft.reports.log_events import CurrentCheckouts, UsageEvent, unix_ms
+from licraft.reports.log_replay import SpanningCheckouts
+from licraft.reports.log_summary import LogSummary
+from licraft.reports.outages import Outage, OutageLog
+from licraft.reports.periods import ReportPeriod
+from licraft.schema.usage_statement import (
+    LicensedPeriod,
+    MonthlyUsage,
+    StatementFeature,
+    StatementGap,
+    StatementProduct,
+)
+from licraft.util.clock import format_timestamp
+
+_MAX_GAPS_PER_KIND = 10
+"""More gaps of one kind are declared as one that spans them all."""
+_RESTART_TOLERANCE = timedelta(seconds=1)
+_HOUR_DECIMALS = 4
+
+
+class _Levels(NamedTuple):
+    """The seats in use from each of `times` on, and for how many milliseconds."""
+
+    times: Integers
+    seats: Integers
+    lengths: Integers
+
+
+class UsageMeter(CheckoutHistory):
+    """Totals the checkouts of a period by feature. It needs the whole usage log."""
+
+    def __init__(
+        self, period: ReportPeriod, held: CurrentCheckouts | None, heard: Mapping[str, datetime]
+    ) -> None:
+        """`heard` has the last heartbeat of the checkouts that the pool currently has, by ID."""
+        super().__init__(period, held=held)
+        self._heard = heard
+        self._begin_ms, self._length_ms = period.begin_ms, period.length_ms
+        self._outages = OutageLog()
+        self._licensed = LicenseChangeLog()
+        self._declared: list[StatementGap] = []
+        self._unreadable_since: datetime | None = None
+        self._deferred: list[tuple[ReplayedCheckout, datetime | None, CheckoutStatus]] = []
+        """The checkouts whose end depends on outages, which may be logged after them."""
+        self._spans = defaultdict[tuple[str, str], "array[int]"](lambda: array("q"))
+        """By feature and product: rows of start, end, units and the product's seats."""
+        self._brief = defaultdict[tuple[str, str], "array[int]"](lambda: array("q"))
+        """The same for `summed` events: time, total duration, units, seats and `place`."""
+
+    def declare_gap(self, kind: str, begin: datetime, end: datetime, count: int = 1) -> None:
+        """Declare the part of a gap that is within the period, if there is one."""
+        if begin < self._end and end >= self._begin:
+            clipped = max(begin, self._begin), min(end, self._end)
+            self._declared.append(make_gap(kind, *clipped, count))
+
+    def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
+        """Process events in log order, and return the time of the last one."""
+        return super().process_events(self._observe_events(lines))
+
+    def process_summary(
+        self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
+    ) -> None:
+        """Process the other `events` of a summary. Its plain checkouts are outside the period."""
+        self._end_unreadable_part(self._to_time(summary.first_ms - self._begin_ms))
+        super().process_summary(summary, events, spanning)
+        self._outages.advance(self._to_time(summary.last_ms - self._begin_ms))
+
+    def measure(self, now: datetime, licensed: Mapping[str, int]) -> MonthlyUsage:
+        """Return the figures and gaps, given the seats that are `licensed` as of `now`."""
+        self.build_report(now)  # This records the checkouts that have no end in the log.
+        self._end_unreadable_part(now)
+        outages = self._outages.list_outages()
+        for checkout, end, status in self._deferred:
+            own = outages.get(checkout.servers[-1], []) if checkout.servers else []
+            self._add_span(checkout, self._find_last_use(checkout, end, status, own, now))
+        for outage in (each for some in outages.values() for each in some):
+            self.declare_gap("server_down", outage.begin, outage.end or now)
+        for time in self._outages.removals:
+            self.declare_gap("server_removed", time, time)
+        used = {feature for feature, _ in (*self._spans, *self._brief)}
+        features = [
+            self._measure_feature(name, licensed.get(name, 0))
+            for name in sorted({*used, *licensed, *self._licensed.features})
+        ]
+        return MonthlyUsage(
+            [use for use in features if use.peak or any(p.seats != 0 for p in use.licensed)],
+            _merge_gaps(self._declared),
+        )
+
+    # -- events -------------------------------------------------------------------------------
+
+    def _observe_events(self, lines: Iterable[UsageEvent]) -> Iterator[UsageEvent]:
+        for line in lines:
+            if line.kind == "missed" and not line.count:  # The rest of a file cannot be read.
+                self._unreadable_since = self._unreadable_since or self._outages.latest or line.time
+            else:
+                self._end_unreadable_part(line.time)
+            if line.kind == "missed" and line.count:
+                # The event is logged after the loss, which began at an unknown time.
+                lost = self._outages.latest_by_server.get(line.other or line.server, line.time)
+                self.declare_gap("events_dropped", min(lost, line.time), line.time, line.count)
+            elif line.kind == "license":
+                self._licensed.record_change(unix_ms(line.time) - self._begin_ms, line.licensed)
+            self._outages.record_event(line)
+            yield line
+
+    def _end_unreadable_part(self, time: datetime) -> None:
+        if (since := self._unreadable_since) is not None:
+            self.declare_gap("log_damaged", since, max(since, time))
+            self._unreadable_since = None
+
+    def _add_aggregated_checkouts(self, line: UsageEvent) -> None:
+        if self._begin <= line.time < self._end:
+            product, seats = (line.product.feature, line.product.count) if line.product else ("", 0)
+            at, held = unix_ms(line.time) - self._begin_ms, round(line.seconds * 1000)
+            self._brief[line.feature, product].extend((at, held, line.count, seats, line.place))
+
+    # -- checkouts ----------------------------------------------------------------------------
+
+    def _record_checkout(
+        self,
+        checkout: ReplayedCheckout,
+        end: datetime | None,
+        status: CheckoutStatus,
+        held_until: datetime | None,
+        reason: str = "",
+    ) -> None:
+        if end is not None and status != "lost" and (checkout.offline or status != "expired"):
+            self._add_span(checkout, end)
+        else:
+            self._deferred.append((checkout, end, status))
+
+    def _find_last_use(
+        self,
+        checkout: ReplayedCheckout,
+        end: datetime | None,
+        status: CheckoutStatus,
+        outages: list[Outage],
+        now: datetime,
+    ) -> datetime:
+        """Return the last heartbeat of a checkout that was not checked in, or else an estimate."""
+        seen, id = checkout.last_seen, checkout.source_event.checkout
+        if status == "open" and (checkout.offline or id in self._heard):
+            return now if checkout.offline else self._heard[id]
+        outages = [each for each in outages if each.end is None or each.end > seen]
+        if status == "expired" and end is not None:
+            last = end - timedelta(seconds=checkout.silent_s)
+            # A server that restarts treats all its checkouts as if they had just been renewed.
+            limits = [o.begin for o in outages if o.end and abs(o.end - last) < _RESTART_TOLERANCE]
+            if checkout.silent_s and not limits:
+                return last
+            limits.append(last)
+        else:
+            limits = [each.begin for each in outages[:1]]
+            if status == "open" and not limits:
+                return now
+            limits += [time for time in self._gaps if time > seen][:1] + ([end] if end else [])
+        estimate = max(seen, min(limits, default=seen))
+        self.declare_gap("checkouts_estimated", estimate, estimate)
+        return estimate
+
+    def _add_span(self, checkout: ReplayedCheckout, end: datetime) -> None:
+        about, start = checkout.source_event, checkout.start
+        if start is None:
+            start = about.time
+            self.declare_gap("checkouts_estimated", start, start)
+        start_ms = unix_ms(start)
+        end_ms = max(unix_ms(end), start_ms + 1)  # Even the briefest checkout adds to the peak.
+        product, seats = (about.product.feature, about.product.count) if about.product else ("", 0)
+        steps: list[tuple[int, int]] = [(start_ms, about.count)]
+        if product:
+            steps[:] = self._repricings.take_steps(about, start_ms, end_ms)
+        for (since, units), (until, _) in pairwise([*steps, (end_ms, 0)]):
+            span = max(0, since - self._begin_ms), min(self._length_ms, until - self._begin_ms)
+            if span[0] < span[1]:
+                self._spans[about.feature, product].extend((*span, units, seats))
+
+    # -- totals -------------------------------------------------------------------------------
+
+    def _measure_feature(self, feature: str, today: int) -> StatementFeature:
+        licensed = self._list_licensed_seats(feature, today)
+        changes = np.array(list(licensed), np.int64)
+        limits = np.array([UNCOUNTED_SEATS if n is None else n for n in licensed.values()])
+        products = sorted({p for name, p in (*self._spans, *self._brief) if name == feature})
+        start, end, units, _ = _read_rows(self._spans, feature, products, 4)
+        at, held, brief_units, _, below = _read_rows(self._brief, feature, products, 5)
+        use = self._sum_levels(start, end, units, changes)
+        excess = use.seats - limits[np.searchsorted(changes, use.times, "right") - 1]
+        brief_excess = excess[np.searchsorted(use.times, at, "right") - 1] - below
+        return StatementFeature(
+            feature,
+            [
+                LicensedPeriod(
+                    format_timestamp(self._to_time(since).timestamp()),
+                    None if seats == UNCOUNTED_SEATS else seats,
+                    seats == UNCOUNTED_SEATS,
+                )
+                for since, seats in licensed.items()
+            ],
+            int(max(use.seats.max(), brief_units.max(initial=0))),
+            _to_hours(use.seats @ use.lengths + brief_units @ held),
+            int(excess.max(initial=0)),
+            _to_hours(excess.clip(0) @ use.lengths + brief_excess.clip(0, brief_units) @ held),
+            [self._measure_product(feature, product) for product in products if product],
+        )
+
+    def _measure_product(self, feature: str, product: str) -> StatementProduct:
+        start, end, units, seats = _read_rows(self._spans, feature, [product], 4)
+        _, held, brief_units, brief_seats, _ = _read_rows(self._brief, feature, [product], 5)
+        use = self._sum_levels(start, end, seats, np.zeros(1, np.int64))
+        return StatementProduct(
+            product,
+            int(max(use.seats.max(), brief_seats.max(initial=0))),
+            _to_hours(seats @ (end - start) + brief_seats @ held),
+            _to_hours(units @ (end - start) + brief_units @ held),
+        )
+
+    def _list_licensed_seats(self, feature: str, today: int) -> dict[int, int | None]:
+        """Return the licensed seats by the time from which they applied, starting at time 0."""
+        found: dict[int, int | None] = {}
+        for since, seats in reversed(self._licensed.history_for(feature, today, strict=True)):
+            if since < self._length_ms:
+                found[int(max(0, since))] = seats
+        found = dict(next(same) for _, same in groupby(found.items(), key=lambda item: item[1]))
+        for (since, seats), (until, _) in pairwise([*found.items(), (self._length_ms, 0)]):
+            if seats is None:
+                self.declare_gap("license_unknown", self._to_time(since), self._to_time(until))
+        return found
+
+    def _sum_levels(
+        self, start: Integers, end: Integers, seats: Integers, cuts: Integers
+    ) -> _Levels:
+        """Return the seats in use over time, with a new step at each of `cuts` too."""
+        times, which = np.unique(np.concatenate((start, end, cuts)), return_inverse=True)
+        changes = np.concatenate((seats, -seats, np.zeros_like(cuts)))
+        levels = np.cumsum(sum_by_index(which, changes, len(times)))
+        return _Levels(times, levels, np.diff(times, append=self._length_ms))
+
+    def _to_time(self, period_ms: int) -> datetime:
+        return self._begin + timedelta(milliseconds=period_ms)
+
+
+def make_gap(kind: str, begin: datetime, end: datetime, count: int = 1) -> StatementGap:
+    """Return a gap with its times in the format of a statement."""
+    since, until = (format_timestamp(time.timestamp()) for time in (begin, end))
+    return StatementGap(kind, since, until, count)
+
+
+def _merge_gaps(gaps: Iterable[StatementGap]) -> list[StatementGap]:
+    merged = []
+    for kind, group in groupby(sorted(gaps, key=attrgetter("kind", "begin")), attrgetter("kind")):
+        some = list(group)
+        if kind == "license_unknown":  # Each feature declares its own.
+            some = list(dict.fromkeys(some))
+        if len(some) > _MAX_GAPS_PER_KIND or kind == "checkouts_estimated":
+            end, count = max(gap.end for gap in some), sum(gap.count for gap in some)
+            some = [StatementGap(kind, some[0].begin, end, count)]
+        merged += some
+    return merged
+
+
+def _read_rows(
+    table: Mapping[tuple[str, str], array[int]], feature: str, products: list[str], width: int
+) -> Integers:
+    """Return the columns of a feature's rows for some products."""
+    cells = [np.array(table.get((feature, product), ()), np.int64) for product in products]
+    return np.concatenate([np.empty(0, np.int64), *cells]).reshape(-1, width).T
+
+
+def _to_hours(milliseconds: int | Integers) -> float:
+    return round(int(milliseconds) / HOUR_MS, _HOUR_DECIMALS)

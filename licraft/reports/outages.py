@@ -1,0 +1,74 @@
+"""Reconstruction of the times at which servers were down, from the events in a usage log."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime
+from operator import itemgetter
+
+from licraft.reports.log_events import UsageEvent
+
+
+@dataclass(slots=True)
+class Outage:
+    """A time in which a server was down. `end` is None if it has not come back."""
+
+    begin: datetime
+    end: datetime | None = None
+
+
+class OutageLog:
+    """Collects the outages of all servers. It must see every event, in log order."""
+
+    def __init__(self) -> None:
+        self.latest: datetime | None = None
+        """The latest time that the log has reached."""
+        self.latest_by_server: dict[str, datetime] = {}
+        self.removals: list[datetime] = []
+        self._before_process: dict[str, datetime | None] = {}
+        """For each server process: `latest` before its first event, or None for a new server."""
+        self._changes = defaultdict[str, list[tuple[datetime, bool, datetime | None]]](list)
+        """For each server: a time, whether it went down then, and if not, its `_before_process`."""
+
+    def record_event(self, line: UsageEvent) -> None:
+        """Process the next event."""
+        process = line.id.rpartition(".")[0]
+        if process not in self._before_process:
+            is_known = line.server in self.latest_by_server
+            self._before_process[process] = self.latest if is_known else None
+        # Every release logs these changes only as text.
+        if line.kind == "server" and line.text.endswith(" is down"):
+            self._changes[line.other].append((line.time, True, None))
+        elif line.kind == "server" and line.text.endswith(" is up") and line.other == line.server:
+            self._changes[line.other].append((line.time, False, self._before_process[process]))
+            self._before_process[process] = None
+        elif line.kind == "server" and line.text.endswith(" is no longer in the pool"):
+            self._changes[line.other].append((line.time, False, None))
+            self.removals.append(line.time)
+        self.latest_by_server[line.server] = line.time
+        self.advance(line.time)
+
+    def advance(self, time: datetime) -> None:
+        """Note that the log has reached `time`."""
+        if self.latest is None or time > self.latest:
+            self.latest = time
+
+    def list_outages(self) -> dict[str, list[Outage]]:
+        """Return each server's outages, oldest first."""
+        return {server: list(self._find_outages(server)) for server in self._changes}
+
+    def _find_outages(self, server: str) -> Iterator[Outage]:
+        down: datetime | None = None
+        for time, went_down, before in sorted(self._changes[server], key=itemgetter(0)):
+            if went_down:
+                down = down or time
+                continue
+            # Nobody marks a server as down if it restarts quickly, or if the whole pool has
+            # stopped. It may then have been down since the last event before its restart.
+            if begins := [each for each in (down, before) if each is not None]:
+                yield Outage(min(time, *begins), time)
+            down = None
+        if down is not None:
+            yield Outage(down)

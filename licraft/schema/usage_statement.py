@@ -1,0 +1,105 @@
+"""The usage statement, which a pool signs for its vendor (`GET /v1/usage/statement`).
+
+A statement has no free text, so it cannot contain the name of a user or a machine.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+STATEMENT_VERSION = 1
+MONTH_PATTERN = r"^2[0-9]{3}-(0[1-9]|1[0-2])$(?!\n)"
+
+GAP_DESCRIPTIONS = {
+    "month_not_finished": "the month was not over, so the statement is provisional",
+    "no_log": "the usage log does not reach back this far: the pool is new or its log was pruned",
+    "log_file_missing": "files of the usage log were deleted",
+    "log_damaged": "parts of the usage log cannot be read",
+    "log_unwritable": "the usage log could not be written, so its latest events may be missing",
+    "events_dropped": "events were dropped before they reached the usage log",
+    "server_down": "a server was down or restarted, and events may have been lost",
+    "server_removed": "a server was removed from the pool",
+    "server_unreachable": "a server was unreachable, so its latest events may be missing",
+    "restored": "the pool was restored, and all earlier usage comes from the backup",
+    "checkouts_estimated": "the log has no exact start or last heartbeat for some checkouts",
+    "license_unknown": "the log does not show the licensed number for all of this time",
+    "features_omitted": "features were left out on request",
+}
+"""The kinds of gaps. Later releases may add more."""
+
+
+class StatementGap(Struct, frozen=True):
+    """A reason why the figures of a usage statement may be incomplete."""
+
+    kind: str
+    begin: str
+    end: str
+    count: int = 1
+
+
+class LicensedPeriod(Struct):
+    """The licensed seats of a feature, from a point in time until the next period."""
+
+    since: str
+    seats: int | None
+    uncounted: bool
+
+
+class StatementProduct(Struct):
+    """The use of a product in one month, as far as it was paid with one counted feature."""
+
+    product: str
+    peak: int
+    seat_hours: float
+    unit_hours: float
+
+
+class StatementFeature(Struct):
+    """The use of a feature in one month. For a feature that pays for products, seats are units."""
+
+    feature: str
+    licensed: list[LicensedPeriod]
+    peak: int
+    seat_hours: float
+    peak_above: int
+    seat_hours_above: float
+    products: list[StatementProduct]
+
+
+class MonthlyUsage(Struct):
+    """The part of a statement that is computed from the usage log."""
+
+    features: list[StatementFeature]
+    gaps: list[StatementGap]
+
+
+class UsageStatement(Struct):
+    """A pool's usage in one calendar month (UTC)."""
+
+    version: int
+    pool: str
+    pool_key: str
+    instance: str
+    month: str
+    created: str
+    previous: str
+    features: list[StatementFeature]
+    gaps: list[StatementGap]
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether it was written before the end of its month."""
+        return any(gap.kind == "month_not_finished" for gap in self.gaps)
+
+
+class SignedStatement(Struct):
+    """A usage statement with the signature of the pool's key."""
+
+    statement: UsageStatement
+    signature: str
+
+
+def add_months(month: str, count: int) -> str:
+    """Return the month that is `count` months after a month such as `2026-11`."""
+    year, number = divmod(int(month[:4]) * 12 + int(month[5:]) - 1 + count, 12)
+    return f"{year:04}-{number + 1:02}"

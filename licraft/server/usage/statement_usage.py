@@ -1,0 +1,71 @@
+"""Reads a usage log directory for a usage statement. This runs in the report process."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+from licraft.reports.log_events import UsageLogReader
+from licraft.reports.log_replay import replay_log
+from licraft.reports.metering import UsageMeter, make_gap
+from licraft.reports.periods import ReportPeriod
+from licraft.schema.usage_statement import MonthlyUsage, add_months
+from licraft.server.usage.held_checkouts import collect_held_checkouts
+from licraft.server.usage.log_files import find_missing_files, read_time_range
+from licraft.server.usage.log_parts import read_log_parts
+from licraft.server.usage.report_jobs import StatementJob
+
+
+def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None]) -> MonthlyUsage:
+    """Compute the figures and gaps of a statement. `on_progress` gets a fraction from 0 to 1."""
+    folder, now = Path(job.folder), datetime.fromtimestamp(job.now_s, UTC)
+    begin, month_end = (_start_of_day(f"{add_months(job.month, n)}-01") for n in (0, 1))
+    end = min(month_end, now)
+    heard = {
+        each.id: datetime.fromisoformat(each.last_heartbeat)
+        for each in (job.listed.authorizations if job.listed else ())
+        if each.server not in job.unreachable  # The leader's copy has no recent heartbeats.
+    }
+    held = collect_held_checkouts(job.listed, job.offline) if job.listed else None
+    meter = UsageMeter(ReportPeriod(begin, end, UTC), held, heard)
+
+    events = UsageLogReader().read([read_time_range(folder, "", "")])
+    begun = next((line.time for line in events if line.id), now)
+    if begun > begin:
+        meter.declare_gap("no_log", begin, begun)
+    for before, after in find_missing_files(folder):
+        until = _start_of_day(after) + timedelta(days=1)
+        meter.declare_gap("log_file_missing", _start_of_day(before), until)
+
+    # A checkout that was lost with its server has only a grant, which may be months old.
+    reader, steps = UsageLogReader(), [(begun, 0)]
+    for reached_s in replay_log(read_log_parts(folder), reader, meter):
+        steps.append((datetime.fromtimestamp(reached_s, UTC), reader.damaged))
+        on_progress((reached_s - begun.timestamp()) / max((now - begun).total_seconds(), 1.0))
+    steps += [(now, reader.damaged)] * 2
+    # The reader decodes ahead, so a damaged line may belong to the next step.
+    for (since, known), (_, damaged), (until, _) in zip(steps, steps[1:], steps[2:], strict=False):
+        if damaged > known:
+            meter.declare_gap("log_damaged", since, until, damaged - known)
+    if job.is_log_failing:
+        meter.declare_gap("log_unwritable", steps[-3][0], now)
+
+    usage = meter.measure(now, job.licensed)
+    if now < month_end:
+        usage.gaps.insert(0, make_gap("month_not_finished", now, month_end))
+    if job.unreachable:
+        usage.gaps.append(make_gap("server_unreachable", now, now, len(job.unreachable)))
+    for times in job.restores:
+        backup, restored = (datetime.fromtimestamp(time_s, UTC) for time_s in times)
+        if restored >= begin:
+            usage.gaps.append(make_gap("restored", backup, restored))
+    if job.features:
+        if omitted := sum(use.feature not in job.features for use in usage.features):
+            usage.gaps.append(make_gap("features_omitted", begin, end, omitted))
+        usage.features = [use for use in usage.features if use.feature in job.features]
+    return usage
+
+
+def _start_of_day(day: str) -> datetime:
+    return datetime.fromisoformat(day).replace(tzinfo=UTC)

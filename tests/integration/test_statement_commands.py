@@ -1,0 +1,34 @@
+"""`licraft report statement` on a real server, and `licraft vendor verify` on its files."""
+
+import json
+
+from click.testing import CliRunner
+
+from licraft.cli.main import cli
+
+pytest_plugins = ["support.pool_fixtures"]
+
+
+def test_statements_are_written_chained_and_verified(make_pool, tmp_path):
+    pool, folder = make_pool({"cad": 6}, servers=1), tmp_path / "statements"
+    view = pool.ask("alpha", "GET", "/v1/pool").body
+
+    def write(month, *options, token=pool.admin):
+        where = "--server", view["servers"][0]["url"], f"--token={token}"
+        arguments = "report", "statement", str(folder), "--month", month, *where, *options
+        return CliRunner().invoke(cli, arguments)
+
+    def verify():
+        return CliRunner().invoke(
+            cli, ["vendor", "verify", str(folder), f"--pool-key={view['pool_key']}"]
+        )
+
+    assert "starts a new chain" in write("2024-12").stderr
+    assert "write it first, with --month 2025-01" in str(write("2025-02").stderr)
+    second = json.loads(write("2025-01", "--json").stdout)
+    assert [gap["kind"] for gap in second["statement"]["gaps"]] == ["no_log"]
+    assert verify().exit_code == 0
+    assert "exists" in write("2024-12").stderr
+    assert "2025-01 does not follow" in write("2024-12", "--replace", "--feature", "cad").stderr
+    assert write("2025-02", token=pool.client).exit_code == 5
+    assert write("2025-13").exit_code == 2

@@ -1,0 +1,210 @@
+"""The usage statement of a real pool counts what its programs used, whatever fails."""
+
+from datetime import UTC, datetime, timedelta
+
+import msgspec
+import pytest
+from support.failover_helpers import wait_until_marked_down
+from support.scenario_helpers import heartbeat_and_confirm, must_checkout, send_one_heartbeat
+
+from licraft.licensing.statements import read_statements
+from licraft.reports.log_events import UsageLogReader
+from licraft.reports.periods import ReportPeriod
+from licraft.reports.usage_report_builder import UsageReportBuilder
+from licraft.schema.bookings import BookingRequest
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.problems import Problem
+from licraft.server.admin import usage_reports
+from licraft.server.usage.report_jobs import StatementJob
+from licraft.server.usage.statement_usage import compute_monthly_usage
+from licraft.testing import InProcessPool, PriceCode
+
+TTL_S = 20.0
+
+
+@pytest.fixture(autouse=True)
+def compute_in_this_process(monkeypatch):
+    def run(_, job):
+        usage = compute_monthly_usage(msgspec.json.decode(job, type=StatementJob), lambda _: None)
+        return 0, msgspec.json.encode(usage)
+
+    monkeypatch.setattr(usage_reports._ReportProcess, "run", run)
+
+
+async def request(pool, server, **parameters):
+    service = pool.server(server).admin.usage_reports
+    return await service.get_statement({"month": "2026-11", **parameters})
+
+
+async def get_statement(pool, server="alpha", **parameters):
+    await pool.advance(1.0)
+    text = msgspec.json.encode(await request(pool, server, **parameters)).decode()
+    (found,) = read_statements(text)
+    assert found.statement.pool_key == pool.server(server).state.pool_key
+    return found.statement
+
+
+async def assert_usage(pool, peak, seat_seconds, gaps=(), tolerance_s=0.5):
+    """Check the statement of every server, since each has the events in a different order."""
+    for server in pool.running:
+        statement = await get_statement(pool, server)
+        (use,) = statement.features
+        assert use.peak == peak, server
+        assert use.seat_hours * 3600 == pytest.approx(seat_seconds, abs=peak * tolerance_s), server
+        assert {gap.kind for gap in statement.gaps} == {"month_not_finished", "no_log", *gaps}
+
+
+async def report_usage(pool, server):
+    now = datetime.fromtimestamp(pool.clocks[server].wall(), UTC)
+    usage = UsageReportBuilder(ReportPeriod(now - timedelta(days=1), now, UTC))
+    log = [batch async for batch in pool.server(server).usage("", "")]
+    usage.process_events(UsageLogReader().read([log]))
+    return usage.build_report().features[0]
+
+
+async def test_a_crashed_program_counts_until_its_last_heartbeat():
+    async with InProcessPool(ttl_s=TTL_S) as pool:
+        await pool.install({"cad": 30})
+        token = await must_checkout(pool, "beta", 4)
+        await pool.advance(12.0)
+        await send_one_heartbeat(pool, "beta", token)
+        await pool.advance(10.0)
+        await assert_usage(pool, 4, 4 * 12, tolerance_s=1.0)  # It has not expired yet.
+        await pool.advance(TTL_S)
+        assert not pool.server("beta").grants.ledger
+        await assert_usage(pool, 4, 4 * 12)
+
+
+async def test_a_crashed_job_step_counts_until_its_last_heartbeat():
+    async with InProcessPool(1, ttl_s=TTL_S) as pool:
+        await pool.install({"cad": 30})
+        ann = ClientInfo("prolog", "ann", "node1")
+        await pool.server("alpha").book(BookingRequest("4711", {"cad": 4}, 3600.0, client=ann))
+        _, step = await pool.checkout(
+            "alpha", CheckoutRequest("cad", 3, client=ann, booking="4711")
+        )
+        await pool.advance(12.0)
+        await send_one_heartbeat(pool, "alpha", step.token)
+        await pool.advance(TTL_S + 2)
+        await assert_usage(pool, 4, 3 * 12)  # Creating the booking is a brief checkout.
+
+
+@pytest.mark.parametrize("failure", ["drain", "crash", "partition", "short partition"])
+@pytest.mark.parametrize("ending", ["checkin", "crash"])
+async def test_a_seat_that_moves_counts_once(failure, ending):
+    """A partitioned server expires the checkout although it has moved, and logs that too."""
+    async with InProcessPool(ttl_s=TTL_S) as pool:
+        await pool.install({"cad": 30})
+        token, began_s = await must_checkout(pool, "beta", 4), pool.now()
+        await pool.advance(3.0)
+        if failure == "drain":
+            await pool.server("beta").drain("beta", on=True)
+            await pool.advance(1.0)
+        else:
+            pool.crash("beta") if failure == "crash" else pool.log.isolate("beta")
+            await wait_until_marked_down(pool, "beta")
+        moved = await heartbeat_and_confirm(pool, "gamma", token)
+        assert moved.status == "adopted"
+        for _ in range(3):
+            await pool.advance(10.0)
+            await send_one_heartbeat(pool, "gamma", moved.token)
+            if failure == "short partition":
+                pool.log.heal()
+        used_s = pool.now() - began_s
+        if ending == "checkin":
+            await pool.checkin("gamma", moved.token)
+        pool.start("beta") if failure == "crash" else pool.log.heal()
+        await pool.advance(TTL_S + 2)
+        await assert_usage(pool, 4, 4 * used_s, [] if failure == "drain" else ["server_down"])
+        held_s = used_s + (TTL_S if ending == "crash" else 0.0)
+        for server in pool.names:  # A usage report counts the seats until they were free again.
+            use = await report_usage(pool, server)
+            assert (use.peak, use.seat_hours) == (4, pytest.approx(4 * held_s / 3600, abs=0.006))
+
+
+async def test_a_program_that_is_lost_with_its_server_counts_until_that_went_down():
+    async with InProcessPool(ttl_s=TTL_S) as pool:
+        await pool.install({"cad": 30})
+        await must_checkout(pool, "beta", 4)
+        began_s = pool.now()
+        await pool.advance(5.0)
+        pool.crash("beta")
+        await wait_until_marked_down(pool, "beta")
+        used_s = pool.now() - began_s
+        gaps = "server_down", "server_unreachable", "checkouts_estimated"
+        await assert_usage(pool, 4, 4 * used_s, gaps)
+        await pool.until(lambda: pool.server("alpha").state.servers["beta"].reclaimed)
+        await assert_usage(pool, 4, 4 * used_s, gaps)
+
+
+@pytest.mark.parametrize("reboot", [False, True])
+async def test_the_time_in_which_the_whole_pool_was_off_is_not_counted(reboot):
+    async with InProcessPool(1, ttl_s=TTL_S) as pool:
+        await pool.install({"cad": 30})
+        await must_checkout(pool, "alpha", 4)
+        await pool.advance(5.0)
+        await pool.install({"cad": 31})  # The last event before the outage.
+        await pool.advance(3.0)
+        pool.crash("alpha")
+        await pool.advance(100.0)
+        pool.start("alpha", reboot=reboot)
+        await pool.advance(TTL_S + 10)
+        await assert_usage(pool, 4, 4 * 5, ["server_down", "checkouts_estimated"])
+
+
+async def test_use_above_the_license_follows_its_changes_and_has_no_names():
+    async with InProcessPool(ttl_s=600.0) as pool:
+        overdraft = {"overdraft": "5"}
+        await pool.install({"cad": 10}, options=overdraft)
+        client = ClientInfo("id", "mallory", "workstation")
+        _, seat = await pool.checkout("beta", CheckoutRequest("cad", 13, client=client, wait=5.0))
+        await pool.advance(18.0)
+        await pool.install({"cad": 12}, options=overdraft)
+        await pool.advance(18.0)
+        await pool.install({"cad": None})
+        await pool.advance(18.0)
+        await pool.checkin("beta", seat.token)
+        statement = await get_statement(pool)
+        (use,) = statement.features
+        licensed = [(each.seats, each.uncounted) for each in use.licensed]
+        assert licensed == [(0, False), (10, False), (12, False), (None, True)]
+        assert (use.peak, use.peak_above) == (13, 3)
+        assert use.seat_hours == pytest.approx(13 * 0.015, abs=0.002)
+        assert use.seat_hours_above == pytest.approx((3 + 1) * 0.005, abs=0.001)
+        for name in ("mallory", "workstation", *pool.names, "1000000000"):
+            assert name not in msgspec.json.encode(statement).decode()
+
+
+async def test_products_add_up_to_the_units_that_paid_for_them():
+    prices = [
+        PriceCode(*each, level="user") for each in [("view", "units", 6), ("mesh", "units", 21)]
+    ]
+    async with InProcessPool(1, ttl_s=600.0) as pool:
+        await pool.install({"units": 90, "other": 1}, prices=prices)
+        tokens = []
+        for product in ("mesh", "view"):
+            wanted = CheckoutRequest(product, client=ClientInfo(product, "ann", "ws1"))
+            tokens.append((await pool.checkout("alpha", wanted))[1].token)
+        for token in tokens:
+            await pool.advance(36.0)
+            await pool.checkin("alpha", token)
+        statement = await get_statement(pool, features="units")
+        (use,) = statement.features
+        assert (use.peak, round(use.seat_hours, 2)) == (21, 0.27)
+        assert [
+            (row.product, row.peak, round(row.seat_hours, 2), round(row.unit_hours, 2))
+            for row in use.products
+        ] == [("mesh", 1, 0.01, 0.21), ("view", 1, 0.02, 0.06)]
+        assert statement.gaps[-1].kind == "features_omitted"
+        assert (await request(pool, "alpha", features="mesh")).field == "features"
+
+
+async def test_no_statement_is_signed_for_the_future_or_without_a_quorum():
+    async with InProcessPool() as pool:
+        assert (await request(pool, "alpha", month="2026-12")).field == "month"
+        assert (await get_statement(pool, month="")).month == "2026-10"
+        pool.log.isolate("beta")
+        await wait_until_marked_down(pool, "beta")
+        refused = await request(pool, "beta")
+        assert isinstance(refused, Problem)
+        assert refused.code == "no_quorum"
