@@ -191,7 +191,7 @@ FIELD_DESCRIPTIONS = {
     "LicensedPeriod.since": "When this number began to apply, in UTC",
     "LicensedPeriod.seats": "The licensed seats, without overdraft; null if uncounted or unknown",
     "LicensedPeriod.uncounted": "Whether the feature had no limit",
-    "StatementGap.kind": "The cause, such as `no_log` or `server_down`",
+    "StatementGap.kind": "The cause, as a code; later releases may add more",
     "StatementGap.begin": "The start of the affected time, in UTC",
     "StatementGap.end": "The end of the affected time, in UTC",
     "StatementGap.count": "How many events, lines, checkouts, features or incidents it concerns",
