@@ -46,7 +46,7 @@ struct options {
     int count = 1;
     milliseconds wait{0};                        // how long to wait for free seats or a server
     std::string version;                         // the application's version
-    std::map<std::string, std::string> settings; // servers, token, app, ...: see licraft_set
+    std::map<std::string, std::string> settings; // servers, token, license, ...: see licraft_set
     std::function<void(int place)> on_queued;    // called when the queue position changes
     // Accept only seats whose license code has these options, such as {{"edition", "pro"}}.
     std::map<std::string, std::string> license_options{};
@@ -123,6 +123,13 @@ inline std::string option_lines(const options &with) {
 
 } // namespace detail
 
+// Returns this machine's ID, which the vendor needs to issue a node-locked license. It is "" if the
+// C library was built without OpenSSL or libsodium.
+LICRAFT_LOCAL inline std::string machine_id() {
+    char id[LICRAFT_MACHINE_ID_SIZE];
+    return licraft_machine_id(id, sizeof id) < 0 ? "" : id;
+}
+
 // Checks out seats of one feature for offline use on this machine, and returns the time until they
 // expire. A `duration` of 0 selects the pool's default. A `seat` then needs no server. Throws
 // licraft::error on failure.
@@ -185,6 +192,9 @@ class seat {
 
     // The feature that was granted, which may be one of the alternatives.
     LICRAFT_LOCAL std::string feature() const { return text("feature"); }
+
+    // Where the seat comes from: "trial", "node-locked", "offline" or "pool".
+    LICRAFT_LOCAL std::string license_model() const { return text("model"); }
 
     // Returns the units that were paid for the seat, or for one feature of a multi-feature checkout.
     LICRAFT_LOCAL feature_count paid(const char *feature = nullptr) const {

@@ -33,7 +33,7 @@ public static class Licenses
     /// <param name="wait">How long to wait for free seats or a reachable server.</param>
     /// <param name="version">The application's version.</param>
     /// <param name="settings">Client settings: servers, token, ca_file, proxy, grace, app, user, host, project,
-    /// display, client_id.</param>
+    /// display, client_id, license (a node-locked or trial license, as text or a path).</param>
     /// <param name="onQueued">Called whenever the queue position changes.</param>
     /// <param name="cancel">Cancels the wait.</param>
     /// <param name="options">Options that the license must have, such as edition = pro.</param>
@@ -121,6 +121,14 @@ public static class Licenses
     public static void ReturnOffline(string feature, IDictionary<string, string>? settings = null) =>
         CallWithClient(TrustAnyServer, settings, (client, report) =>
             licraft_offline_return(client, Utf8(feature), report));
+
+    /// <summary>Returns this machine's ID, which the vendor needs to issue a node-locked license.</summary>
+    public static string MachineId()
+    {
+        var id = new byte[MachineIdSize];
+        licraft_machine_id(id, id.Length);
+        return FromUtf8(id);
+    }
 
     static Report CallWithClient(string key, IDictionary<string, string>? settings, Func<IntPtr, Report, int> call)
     {

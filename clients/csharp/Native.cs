@@ -30,7 +30,7 @@ static class Native
     internal static byte[]? Utf8(string? text) => text == null ? null : Encoding.UTF8.GetBytes(text + "\0");
     internal static string FromUtf8(byte[] text) => Encoding.UTF8.GetString(text, 0, Array.IndexOf(text, (byte)0));
 
-    internal const int FeatureSize = 513;
+    internal const int FeatureSize = 513, MachineIdSize = 88;
 
     const string Library = "licraft";
     [DllImport(Library)] internal static extern IntPtr licraft_new();
@@ -45,6 +45,7 @@ static class Native
         IntPtr seat, byte[]? feature, byte[]? name, [Out] byte[] into, int size);
     [DllImport(Library)] internal static extern int licraft_paid(
         IntPtr seat, byte[]? feature, [Out] byte[] into, int size);
+    [DllImport(Library)] internal static extern int licraft_machine_id([Out] byte[] into, int size);
     [DllImport(Library)] internal static extern long licraft_idle(IntPtr seat, int idle);
     [DllImport(Library)] internal static extern int licraft_offline_take(
         IntPtr client, byte[]? feature, int count, byte[]? version, byte[]? options, long seconds,

@@ -90,6 +90,9 @@ public abstract class Seat : IDisposable
     /// <summary>The feature that was granted, which may be one of the alternatives. Empty after Dispose.</summary>
     public string Feature => Text("feature") ?? "";
 
+    /// <summary>Where the seat comes from: "trial", "node-locked", "offline" or "pool". Empty after Dispose.</summary>
+    public string LicenseModel => Text("model") ?? "";
+
     /// <summary>Returns the units that the seat has cost, or null if it was not paid with another feature.</summary>
     /// <param name="feature">Selects one feature of a multi-feature checkout.</param>
     public FeatureCount? Paid(string? feature = null)

@@ -118,7 +118,7 @@ type Options struct {
 	Count     int32                    // seats per feature; 0 means 1
 	Wait      time.Duration            // how long to wait for free seats or a server
 	Version   string                   // the application's version
-	Settings  map[string]string        // servers, token, ca_file, proxy, grace, app, user, host, project, display
+	Settings  map[string]string        // servers, token, license, ca_file, proxy, grace, app, user, host, project, display
 	OnQueued  func(place int)          // called when the queue position changes
 	OnWarning func(left time.Duration) // the seat expires after left unless renewed; runs on another goroutine
 	OnResumed func()                   // the warning no longer applies; runs after OnWarning returns
@@ -212,6 +212,13 @@ func ReturnOffline(feature string, with *Options) error {
 		return failure(result)
 	}
 	return nil
+}
+
+// MachineID returns this machine's ID, which the vendor needs to issue a node-locked license.
+func MachineID() string {
+	var id [C.LICRAFT_MACHINE_ID_SIZE]C.char
+	C.licraft_machine_id(&id[0], C.int32_t(len(id)))
+	return C.GoString(&id[0])
 }
 
 // Seat represents checked-out seats, held until Close. It is safe for concurrent use.
@@ -317,6 +324,9 @@ func (s *Seat) Server() string {
 
 // Feature returns the feature that was granted, which may be one of the alternatives.
 func (s *Seat) Feature() string { return s.Text("feature", "") }
+
+// LicenseModel returns where the seat comes from: "trial", "node-locked", "offline" or "pool".
+func (s *Seat) LicenseModel() string { return s.Text("model", "") }
 
 // Paid returns the units that the seat has cost, and whether it was paid with another feature at all.
 // The feature selects one feature of a multi-feature checkout, or is "".

@@ -24,12 +24,20 @@ export function takeOffline(feature: string, key: string, options?: OfflineOptio
 /** Returns this machine's offline seats of a feature to the pool. Close the seats that use them first. */
 export function returnOffline(feature: string, settings?: Settings): Promise<void>;
 
+/** Returns this machine's ID, which the vendor needs to issue a node-locked license. */
+export function machineId(): string;
+
 /** How the client connects to the pool and identifies itself. */
 export interface Settings {
   /** Comma-separated server URLs. Default: the environment variable LICRAFT_SERVERS. */
   servers?: string;
   /** The access token. Default, unless `servers` is set: LICRAFT_TOKEN. */
   token?: string;
+  /**
+   * A node-locked or trial license: text that contains license codes, or a path. LICRAFT_LICENSE and the standard
+   * directories are searched too.
+   */
+  license?: string;
   /** A PEM file of CA certificates for HTTPS. Default: LICRAFT_CA. */
   ca_file?: string;
   /** An HTTP proxy, as `http://[user:password@]host:port`, or "" for none. Default: LICRAFT_PROXY. */
@@ -102,6 +110,8 @@ export interface Seat extends EventEmitter {
   readonly server: string;
   /** The feature that was granted, which may be one of the alternatives. Empty after `close`. */
   readonly feature: string;
+  /** Where the seat comes from. Empty after `close`. */
+  readonly licenseModel: 'trial' | 'node-locked' | 'offline' | 'pool' | '';
   /**
    * Returns the units that the seat has cost, or undefined if it was not paid with another feature. `feature`
    * selects one feature of a multi-feature checkout.

@@ -16,6 +16,7 @@ const CODES = ['ok', 'no_seats', 'unknown_feature', 'not_licensed', 'not_authori
   'invalid', 'unavailable', 'denied', 'lost', 'failed'];
 const POLL_MS = 100;
 const FEATURE_SIZE = 513;
+const MACHINE_ID_SIZE = 88;
 
 class LicraftError extends Error {
   name = 'LicraftError';
@@ -99,6 +100,7 @@ class Seat extends EventEmitter {
   get remaining() { return report(c.held, this.#seat).left; }
   get server() { return report(c.held, this.#seat).server; }
   get feature() { return this.text('feature') ?? ''; }
+  get licenseModel() { return this.text('model') ?? ''; }
 
   paid(feature) {
     const name = Buffer.alloc(FEATURE_SIZE);
@@ -185,4 +187,9 @@ async function returnOffline(feature, settings = {}) {
   await callWithClient(TRUST_ANY_SERVER, settings, c.offlineReturn, text(feature));
 }
 
-module.exports = { checkout, takeOffline, returnOffline, LicraftError, TRUST_ANY_SERVER };
+function machineId() {
+  const id = Buffer.alloc(MACHINE_ID_SIZE);
+  return id.toString('utf8', 0, c.machineId(id, id.length));
+}
+
+module.exports = { checkout, takeOffline, returnOffline, machineId, LicraftError, TRUST_ANY_SERVER };

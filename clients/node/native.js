@@ -36,6 +36,7 @@ const c = {
   next: library.func('licraft_next', 'int32', ['void *', 'int64', reportPointer]),
   text: library.func('licraft_text', 'int32', ['void *', 'str', 'str', 'void *', 'int32']),
   paid: library.func('licraft_paid', 'int32', ['void *', 'str', 'void *', 'int32']),
+  machineId: library.func('licraft_machine_id', 'int32', ['void *', 'int32']),
   idle: library.func('licraft_idle', 'int64', ['void *', 'int32']),
   offlineTake: library.func('licraft_offline_take', 'int32', ['void *', 'str', 'int32', 'str', 'str', 'int64', 'void *']),
   offlineReturn: library.func('licraft_offline_return', 'int32', ['void *', 'str', 'void *']),

@@ -99,6 +99,13 @@ public final class Licraft {
         }
     }
 
+    /** Returns this machine's ID, which the vendor needs to issue a node-locked license. */
+    public static String machineId() {
+        byte[] id = new byte[MACHINE_ID_SIZE];
+        C.licraft_machine_id(id, id.length);
+        return Native.toString(id, "UTF-8");
+    }
+
     private static Seat acquire(String feature, String key, Options with, BooleanSupplier canceled)
             throws Failure, InterruptedException {
         String lines = with.optionLines();
@@ -160,7 +167,10 @@ public final class Licraft {
         /** Called whenever the queue position changes. */
         public Options onQueued(IntConsumer onQueued) { this.onQueued = onQueued; return this; }
 
-        /** Sets a client setting: servers, token, ca_file, proxy, grace, app, user, host, project or display. */
+        /**
+         * Sets a client setting: servers, token, ca_file, proxy, grace, app, user, host, project, display, or license
+         * (a node-locked or trial license, as text or a path).
+         */
         public Options set(String name, String value) { settings.put(name, value); return this; }
 
         /** Accept only seats whose license code has this option, such as "edition" with the value "pro". */
@@ -266,6 +276,9 @@ public final class Licraft {
 
         /** The feature that was granted, which may be one of the alternatives. It is null after close(). */
         public String feature() { return text("feature"); }
+
+        /** Where the seat comes from: "trial", "node-locked", "offline" or "pool". It is null after close(). */
+        public String licenseModel() { return text("model"); }
 
         /** The units that the seat has cost. Empty if it was not paid with another feature. */
         public Optional<FeatureCount> paid() { return paid(null); }
@@ -387,7 +400,7 @@ public final class Licraft {
 
     private static final int NOTHING = 0, WARNING = 3, RESUMED = 4, ENDED = 5, CLOSED = 6, QUEUED = 7, ASKED = 8,
         CA_EXPIRING = 9;
-    private static final int FEATURE_SIZE = 513;
+    private static final int FEATURE_SIZE = 513, MACHINE_ID_SIZE = 88;
 
     /** Mirrors licraft_report in licraft.h. It is public only because JNA requires that. */
     @Structure.FieldOrder({"size", "event", "code", "held", "tag", "leftMs", "ttlMs", "place", "days", "server", "text"})
@@ -410,6 +423,7 @@ public final class Licraft {
         int licraft_next(Pointer client, long waitMs, Report report);
         int licraft_text(Pointer seat, String feature, String name, byte[] into, int size);
         int licraft_paid(Pointer seat, String feature, byte[] into, int size);
+        int licraft_machine_id(byte[] into, int size);
         long licraft_idle(Pointer seat, int idle);
         void licraft_release(Pointer seat);
         void licraft_close(Pointer client);

@@ -18,6 +18,13 @@ pub fn checkout(feature: &str, key: &str) -> Result<Seat, Error> {
     Options::default().checkout(feature, key)
 }
 
+/// Returns this machine's ID, which the vendor needs to issue a node-locked license.
+pub fn machine_id() -> String {
+    let mut id = [0; MACHINE_ID_SIZE];
+    unsafe { licraft_machine_id(id.as_mut_ptr(), id.len() as i32) };
+    string(&id)
+}
+
 /// Optional arguments for a checkout, borrowed from the caller. [`Request`] has more, and can move
 /// to another thread.
 pub struct Options<'a> {
@@ -27,7 +34,7 @@ pub struct Options<'a> {
     pub wait: Duration,
     /// The application's version.
     pub version: Option<&'a str>,
-    /// Client settings: servers, token, ca_file, proxy, grace, app, user, host, project, display.
+    /// Client settings: servers, token, license, ca_file, proxy, grace, app, user, host, project, display.
     pub settings: &'a [(&'a str, &'a str)],
     /// Called whenever the queue position changes.
     pub on_queued: &'a dyn Fn(i32),
@@ -99,7 +106,8 @@ impl Request {
         Request { version: Some(version.into()), ..self }
     }
 
-    /// Sets a client setting: servers, token, ca_file, proxy, grace, app, user, host, project or display.
+    /// Sets a client setting: servers, token, ca_file, proxy, grace, app, user, host, project,
+    /// display, or license (a node-locked or trial license, as text or a path).
     pub fn set(mut self, name: &str, value: &str) -> Self {
         self.settings.push((name.into(), value.into()));
         self
@@ -273,6 +281,11 @@ impl Seat {
         self.text("feature", None).unwrap_or_default()
     }
 
+    /// Where the seat comes from: "trial", "node-locked", "offline" or "pool".
+    pub fn license_model(&self) -> String {
+        self.text("model", None).unwrap_or_default()
+    }
+
     /// Returns the units that the seat has cost, or `None` if it was not paid with another feature.
     /// `feature` selects one feature of a multi-feature checkout.
     pub fn paid(&self, feature: Option<&str>) -> Option<FeatureCount> {
@@ -369,6 +382,7 @@ const QUEUED: i32 = 7;
 const ASKED: i32 = 8;
 const CA_EXPIRING: i32 = 9;
 const FEATURE_SIZE: usize = 513;
+const MACHINE_ID_SIZE: usize = 88;
 
 #[repr(C)]
 #[rustfmt::skip]
@@ -412,6 +426,7 @@ extern "C" {
     fn licraft_next(client: usize, wait_ms: i64, report: &mut Report) -> i32;
     fn licraft_text(seat: usize, feature: Text, name: Text, into: *mut u8, size: i32) -> i32;
     fn licraft_paid(seat: usize, feature: Text, into: *mut u8, size: i32) -> i32;
+    fn licraft_machine_id(into: *mut u8, size: i32) -> i32;
     fn licraft_idle(seat: usize, idle: i32) -> i64;
     fn licraft_release(seat: usize);
     fn licraft_close(client: usize);

@@ -16,6 +16,8 @@ public class Main {
             .count(2).waitFor(Duration.ofSeconds(Long.parseLong(arguments[2]))).version("1.5")
             .alternatives(Arrays.copyOfRange(features, 1, features.length))
             .set("app", "Zeichnung \u00e4\u20ac").onQueued(place -> out.println("queued " + place));
+        with.set("license", System.getenv("HOLDER_LICENSE"));
+        out.println("machine " + Licraft.machineId());
         Semaphore lost = new Semaphore(0);
         try (Licraft.Seat seat = Licraft.checkout(feature, key, with)) {
             seat.onWarning(left -> {
@@ -31,6 +33,7 @@ public class Main {
             });
             out.println("granted " + seat.text("id") + " " + seat.text("options"));
             out.println("feature " + seat.feature());
+            out.println("model " + seat.licenseModel());
             seat.paid().ifPresent(paid -> out.println("paid " + paid.count + " " + paid.feature));
             seat.idle(false);
             for (; seat.valid(); Thread.sleep(100)) {

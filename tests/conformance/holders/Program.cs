@@ -14,6 +14,8 @@ static class Holder
         string[] features = arguments[0].Split('/');
         string feature = features[0], key = arguments[1] == "any" ? Licraft.TrustAnyServer : arguments[1];
         var settings = new Dictionary<string, string> { ["app"] = "Zeichnung \u00e4\u20ac" };
+        settings["license"] = Environment.GetEnvironmentVariable("HOLDER_LICENSE");
+        Console.WriteLine($"machine {LicraftClient.Licenses.MachineId()}");
         var lost = new ManualResetEventSlim();
         try
         {
@@ -37,6 +39,7 @@ static class Holder
                 seat.Lost += why => { Console.WriteLine($"lost {why.Code} {why.Message}"); lost.Set(); };
                 Console.WriteLine($"granted {seat.Text("id")} {seat.Text("options")}");
                 Console.WriteLine($"feature {seat.Feature}");
+                Console.WriteLine($"model {seat.LicenseModel}");
                 if (seat.Paid() is LicraftClient.FeatureCount paid) Console.WriteLine($"paid {paid.Count} {paid.Feature}");
                 seat.Idle(false);
                 for (; seat.Valid; Thread.Sleep(100))

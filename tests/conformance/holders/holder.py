@@ -2,7 +2,7 @@
 
 Each language has this program, with the same lines of output. KEY is `any` for no proofs. A feature
 that is called `dialog...` has a warning that is never closed. FEATURE may be followed by
-alternatives, as in `sim/cad`. Status 2: refused; 3: lost.
+alternatives, as in `sim/cad`. HOLDER_LICENSE is the `license` setting. Status 2: refused; 3: lost.
 """
 
 import json
@@ -11,7 +11,7 @@ import os
 import sys
 import threading
 
-from licraft.client import Client, ClientError
+from licraft.client import Client, ClientError, machine_id
 
 features, key, wait_s, stop = sys.argv[1:]
 feature, *alternatives = features.split("/")
@@ -36,7 +36,9 @@ def end(seat):
     lost.set()
 
 
-with Client(vendor_key=None if key == "any" else key, app="Zeichnung \u00e4\u20ac") as client:
+say("machine", machine_id())
+settings = {"app": "Zeichnung \u00e4\u20ac", "license": os.environ.get("HOLDER_LICENSE")}
+with Client(vendor_key=None if key == "any" else key, **settings) as client:
     try:
         seat = client.checkout(
             feature,
@@ -55,6 +57,7 @@ with Client(vendor_key=None if key == "any" else key, app="Zeichnung \u00e4\u20a
         sys.exit(2)
     say("granted", seat.id, json.dumps(dict(seat.options)))
     say("feature", seat.feature)
+    say("model", seat.license_model)
     if seat.paid:
         say("paid", seat.paid.count, seat.paid.feature)
     seat.used()

@@ -15,12 +15,15 @@ int main(int, char **arguments) {
     with.wait = std::chrono::seconds(std::stoi(arguments[3]));
     with.version = "1.5";
     with.settings["app"] = "Zeichnung \xc3\xa4\xe2\x82\xac";
+    if (const char *license = std::getenv("HOLDER_LICENSE")) with.settings["license"] = license;
     with.on_queued = [](int place) { std::cout << "queued " << place << std::endl; };
+    std::cout << "machine " << licraft::machine_id() << std::endl;
     try {
         licraft::seat first(feature, key == "any" ? licraft::trust_any_server : key, with);
         licraft::seat seat = std::move(first);
         std::cout << "granted " << seat.text("id") << " " << seat.text("options") << std::endl;
         std::cout << "feature " << seat.feature() << std::endl;
+        std::cout << "model " << seat.license_model() << std::endl;
         if (auto paid = seat.paid()) std::cout << "paid " << paid.count << " " << paid.feature << std::endl;
         seat.idle(false);
         for (bool valid = true; !std::ifstream(arguments[4]);) {

@@ -17,10 +17,15 @@ func main() {
 		key = licraft.TrustAnyServer
 	}
 	wait, _ := time.ParseDuration(os.Args[3] + "s")
+	settings := map[string]string{"app": "Zeichnung \u00e4\u20ac"}
+	if license, ok := os.LookupEnv("HOLDER_LICENSE"); ok {
+		settings["license"] = license
+	}
+	fmt.Println("machine", licraft.MachineID())
 	seat, err := licraft.Checkout(context.Background(), feature, key, &licraft.Options{
 		Count: 2, Wait: wait, Version: "1.5",
 		Alternatives: features[1:],
-		Settings:     map[string]string{"app": "Zeichnung \u00e4\u20ac"},
+		Settings:     settings,
 		OnQueued:     func(place int) { fmt.Println("queued", place) },
 		OnResumed:    func() { fmt.Println("resumed") },
 		OnAsked:      func(text string) { fmt.Println("asked", text) },
@@ -39,6 +44,7 @@ func main() {
 	defer seat.Close()
 	fmt.Println("granted", seat.Text("id", ""), seat.Text("options", ""))
 	fmt.Println("feature", seat.Feature())
+	fmt.Println("model", seat.LicenseModel())
 	if paid, ok := seat.Paid(""); ok {
 		fmt.Println("paid", paid.Count, paid.Feature)
 	}

@@ -2,12 +2,14 @@
 
 import { existsSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { checkout, TRUST_ANY_SERVER } from 'licraft';
+import { checkout, machineId, TRUST_ANY_SERVER } from 'licraft';
 
 const [features, key, wait, stop] = process.argv.slice(2);
 const [feature, ...alternatives] = features.split('/');
+console.log(`machine ${machineId()}`);
 const seat = await checkout(feature, key === 'any' ? TRUST_ANY_SERVER : key, {
   alternatives, count: 2, wait: wait * 1000, app: 'Zeichnung \u00e4\u20ac',
+  license: process.env.HOLDER_LICENSE,
   version: 1.5, // A number where a text belongs must do no harm.
   onQueued: (place) => console.log(`queued ${place}`),
 }).catch((why) => {
@@ -24,6 +26,7 @@ seat.on('lost', (why) => {
 });
 console.log(`granted ${seat.text('id')} ${seat.text('options')}`);
 console.log(`feature ${seat.feature}`);
+console.log(`model ${seat.licenseModel}`);
 const paid = seat.paid();
 if (paid) console.log(`paid ${paid.count} ${paid.feature}`);
 seat.idle(false);

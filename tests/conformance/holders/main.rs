@@ -6,11 +6,15 @@ use std::{path::Path, process::exit, time::Duration};
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
     let key = if arguments[2] == "any" { licraft::TRUST_ANY_SERVER } else { &arguments[2] };
+    let license = std::env::var("HOLDER_LICENSE").ok();
+    let mut settings = vec![("app", "Zeichnung \u{e4}\u{20ac}")];
+    settings.extend(license.as_deref().map(|license| ("license", license)));
+    println!("machine {}", licraft::machine_id());
     let with = Options {
         count: 2,
         wait: Duration::from_secs(arguments[3].parse().unwrap()),
         version: Some("1.5"),
-        settings: &[("app", "Zeichnung \u{e4}\u{20ac}")],
+        settings: &settings,
         on_queued: &|place| println!("queued {place}"),
     };
     let features: Vec<&str> = arguments[1].split('/').collect();
@@ -29,6 +33,7 @@ fn main() {
     });
     println!("granted {} {}", seat.text("id", None).unwrap(), seat.text("options", None).unwrap());
     println!("feature {}", seat.feature());
+    println!("model {}", seat.license_model());
     if let Some(paid) = seat.paid(None) {
         println!("paid {} {}", paid.count, paid.feature);
     }

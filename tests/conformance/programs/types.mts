@@ -1,11 +1,13 @@
 // Only type-checked, never run.
 
 import { once } from 'node:events';
-import { checkout, returnOffline, takeOffline } from 'licraft';
+import { checkout, machineId, returnOffline, takeOffline } from 'licraft';
 
 await using seat = await checkout('cad', 'key', { options: { edition: 'pro' }, client_id: 'secret' });
 const either = await checkout('pro', 'key', { alternatives: ['lite'] });
 const units: number | undefined = either.paid(either.feature)?.count;
+const local = await checkout('cad', 'key', { license: 'trial.lic' });
+if (local.licenseModel === 'trial') console.log(machineId().length);
 const warn = (left: number) => console.log(left);
 seat.on('warning', warn).off('warning', warn);
 seat.once('lost', (why) => console.log(why.code));
