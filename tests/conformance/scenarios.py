@@ -29,7 +29,7 @@ seats.
 PRICE = 5
 """How many units a seat of each language's sim costs."""
 OPTIONS = {"edition": "Gr\u00f6\u00dfe <&> \U0001f3e0", "long": "x" * 250}
-CODES = {"1": "noseats", "5": "notproved", "6": "invalid", "9": "lost"}
+CODES = {"1": "noseats", "3": "notlicensed", "5": "notproved", "6": "invalid", "9": "lost"}
 """The error numbers in licraft.h. Some languages print names instead."""
 
 
@@ -69,6 +69,10 @@ class Holder:
     @property
     def id(self) -> str:
         return self.said("granted")[0][0]
+
+    @property
+    def machine(self) -> str:
+        return self.said("machine")[0][0]
 
     @property
     def server(self) -> str:
@@ -122,8 +126,8 @@ class ScenarioPool:
     """
 
     def __init__(self, pool: ServerPool, programs: dict[str, tuple[str, Path]], environ):
-        self.pool, self._programs = pool, programs
-        self._environ = environ | {
+        self.pool, self.programs = pool, programs
+        self.environ = environ | {
             "LICRAFT_SERVERS": ",".join(pool.urls.values()),
             "LICRAFT_TOKEN": pool.client,
         }
@@ -157,7 +161,9 @@ class ScenarioPool:
         assert pool.ask(pool.names[0], "PUT", "/v1/license", content=text.encode()).status == 200
         pool.wait_everywhere(lambda at: pool.get(at, "/v1/license")["sequence"], 20, "licensed")
 
-    def start(self, feature="cad", *, key=None, wait_s=4 * PATIENCE_S, but="") -> list[Holder]:
+    def start(
+        self, feature="cad", *, key=None, wait_s=4 * PATIENCE_S, but="", environ=None
+    ) -> list[Holder]:
         """Start each program, except the one called `but`. `sim/cad` means sim, or else cad."""
         key = key_of(self.pool.vendor) if key is None else key
         started = [
@@ -165,11 +171,11 @@ class ScenarioPool:
                 name,
                 command,
                 at,
-                self._environ,
+                self.environ | (environ or {}),
                 ["/".join(f"{each}-{name}" for each in feature.split("/")), key, str(wait_s)],
                 self.pool.directory / f"{next(self._numbers)}-{name}.out",
             )
-            for name, (command, at) in self._programs.items()
+            for name, (command, at) in self.programs.items()
             if name != but
         ]
         self._holders += started

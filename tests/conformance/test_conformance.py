@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.processes import untrusted_vendor_key
 
-from conformance import scenarios
+from conformance import local_scenarios, scenarios
 from conformance.projects import (
     HOLDERS,
     LANGUAGES,
@@ -29,6 +29,7 @@ pytest_plugins = ["support.pool_fixtures"]
 AVAILABLE_LANGUAGES = [name for name in LANGUAGES if not missing_tools(name)]
 PACKAGES = sorted({language.folder for language in LANGUAGES.values()})
 QUICK = scenarios.proved, scenarios.refused_queued_and_revoked, scenarios.priced_with_an_alternative
+LOCAL = local_scenarios.node_locked, local_scenarios.trial
 SLOW = scenarios.asleep, scenarios.granting_server_killed
 
 
@@ -54,7 +55,7 @@ def test_cpp_from_source_and_python_hold_seats_alike(make_pool, tmp_path):
             -lcurl -lcrypto -pthread -o holder"""
     shell(build, tmp_path, environ)
     programs = {"python": (PYTHON, tmp_path), "cpp": ("./holder", tmp_path)}
-    run_scenarios(make_pool, programs, environ, *QUICK)
+    run_scenarios(make_pool, programs, environ, *QUICK, *LOCAL)
     scenarios.ca_expires_soon(programs, environ, tmp_path / "https")
 
 
@@ -129,7 +130,7 @@ def test_all_languages_hold_seats_alike(place, make_pool):
     for name in AVAILABLE_LANGUAGES:
         build_holder(name, folder / name, environ)
         programs[name] = LANGUAGES[name].run, folder / name
-    run_scenarios(make_pool, programs, environ, *QUICK, *SLOW)
+    run_scenarios(make_pool, programs, environ, *QUICK, *LOCAL, *SLOW)
     scenarios.ca_expires_soon(programs, environ, folder / "https")
     scenarios.through_a_proxy(programs, environ, folder / "proxy")
     if untried := [
