@@ -89,6 +89,7 @@ from licraft.schema.servers import (
     ServerRequest,
     ServerView,
 )
+from licraft.schema.usage_statement import SignedStatement, UsageStatement
 
 __all__ = [
     "HEARTBEAT_STATUSES",
@@ -168,7 +169,9 @@ __all__ = [
     "ServerRequest",
     "ServerView",
     "ShortText",
+    "SignedStatement",
     "Token",
+    "UsageStatement",
     "VersionView",
     "Waited",
     "WaitingFor",
