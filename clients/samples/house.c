@@ -26,7 +26,7 @@ int main(void) {
 
     if (licraft_held(seat, -1, &report)) show_license(seat);
     for (int i = 0; i < 3 && licraft_held(seat, -1, &report); i++) puts(parts[i]);
-    if (!report.held) fprintf(stderr, "no license: %s\n", report.text);
+    if (!report.held) fprintf(stderr, "cannot run: %s\n", report.text);
     licraft_close(client); /* checks in the seat */
     return !report.held;
 }

@@ -17,8 +17,8 @@ try:
         for part in ["walls", "roof", "door"]:
             while not seat.valid:  # After the machine has slept, the client reacquires the seat.
                 if seat.lost:
-                    sys.exit(f"no license: the seat was lost ({seat.lost_reason})")
+                    sys.exit(f"cannot run: the seat was lost ({seat.lost_reason})")
                 time.sleep(0.1)
             print(part)
 except ClientError as error:
-    sys.exit(f"no license: {error}")
+    sys.exit(f"cannot run: {error}")

@@ -62,7 +62,7 @@ def samples_fixture(make_pool, tmp_path) -> Iterator[Samples]:
 def test_the_samples_run_under_each_license_model_in_turn(samples):
     pool, machine = samples.pool, samples.licraft("machine-id")
     for output in samples.run(status=1):
-        assert output.startswith("no license: ")
+        assert output.startswith("cannot run: ")
         assert machine in output
 
     (pool.directory / "trial.lic").write_text(samples.sell("trial", "--feature cad --trial 14d"))
