@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from datetime import date
 from pathlib import Path
 
-from licraft.offline.trial_clock import DAY_S, UNKNOWN_BOOT, TrialRecord, record_name
 from support.license_directories import private_license_directories
 
 from conformance.scenarios import OPTIONS, Holder, ScenarioPool, wait_for_exit
 from licraft.licensing.codes import make_code
 from licraft.offline.machine_id import format_machine_id
+from licraft.offline.trial_clock import DAY_S, UNKNOWN_BOOT, TrialRecord, record_name
 
 OTHER_MACHINE = format_machine_id([("system", b"another machine")])
 NO_SERVERS = {"LICRAFT_SERVERS": "", "LICRAFT_TOKEN": ""}
