@@ -289,7 +289,8 @@ def _read_rows(
 ) -> Integers:
     """Return the columns of a feature's rows for some products."""
     cells = [np.array(table.get((feature, product), ()), np.int64) for product in products]
-    return np.concatenate([np.empty(0, np.int64), *cells]).reshape(-1, width).T
+    joined: Integers = np.concatenate([np.empty(0, np.int64), *cells])
+    return joined.reshape(-1, width).T
 
 
 def _to_hours(milliseconds: int | Integers) -> float:
