@@ -12,6 +12,7 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.fields import MAX_BODY_BYTES, MAX_LICENSE_BYTES, MAX_POLICY_CHARS
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.pool import SavedPool, SavedUsage
+from licraft.schema.sites import MAX_SITE_MESSAGE_BYTES, SiteMessage
 from licraft.server.admin.backups import MAX_BACKUP_BYTES
 from licraft.server.license_server import LicenseServer
 
@@ -81,6 +82,8 @@ class Route:
         """The maximum size of the request body."""
         if self.request is SavedPool:
             return MAX_BACKUP_BYTES
+        if self.request is SiteMessage:
+            return MAX_SITE_MESSAGE_BYTES
         if self.request in (PolicyRequest, SavedUsage):
             return 2 * MAX_POLICY_CHARS  # JSON escapes a line feed as two characters.
         return MAX_LICENSE_BYTES if self.request is str else MAX_BODY_BYTES

@@ -27,6 +27,7 @@ from licraft.cli.common.param_types import CountParam
 from licraft.config.addresses import HostPort
 from licraft.config.loading import list_env_overrides, load_settings
 from licraft.config.settings import MAX_SERVERS, Settings
+from licraft.core.uplink import ParentConnection
 from licraft.daemon.child_processes import build_run_command
 from licraft.daemon.config_alerts import warn_if_unreachable_over_ipv6
 from licraft.daemon.file_watcher import take_snapshots
@@ -38,6 +39,7 @@ from licraft.daemon.multiprocess import (
 from licraft.daemon.reload import FileReloader, check_startup_files
 from licraft.daemon.token_files import AccessTokens
 from licraft.server.lifecycle import RunningServer, start_server
+from licraft.server.sites.parent_client import ParentTransport
 from licraft.system.file_limit import raise_file_limit
 from licraft.system.startup_retry import retry_until_available
 from licraft.system.task_error_logging import log_task_failure
@@ -200,6 +202,13 @@ def _make_startup_state_getter(
     return current_state
 
 
+def _connect_to_parent(connection: ParentConnection) -> ParentTransport:
+    # Only a site needs the client library, which takes a while to import.
+    from licraft.daemon.parent_transport import HttpParentTransport
+
+    return HttpParentTransport(connection)
+
+
 async def start_server_and_api(
     config: Path, settings: Settings, sibling: WorkerProcess | None = None
 ) -> tuple[RunningServer, ApiServer, FileReloader]:
@@ -215,6 +224,7 @@ async def start_server_and_api(
     snapshots = take_snapshots(settings)
     access = await retry_until_available(read_tokens)
     running = await retry_until_available(lambda: start_server(settings))
+    running.server.sites.parent.connect = _connect_to_parent
     try:
         access.save_accepted_digests()
         (host, port), tls = (

@@ -11,7 +11,7 @@ with no negative term, so that no seat is ever in two places:
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
 from typing import TypeVar
@@ -127,6 +127,8 @@ class FeatureSeats:
 
     `target` and `limits` are then kept, but do not apply.
     """
+    withheld: int = field(default=0, metadata=added_in_version(4))
+    """Seats that stay out of service after a restore, because sites may have leased them."""
 
     @property
     def is_ending_unlimited(self) -> bool:
@@ -270,7 +272,7 @@ class FeatureSeats:
         By default, the new seats are split evenly among the servers. If a number of seats is
         configured for each server (`target`), the servers are filled up to those numbers instead.
         """
-        count = self.desired_seats_in_service - self.deployed
+        count = self.desired_seats_in_service - self.withheld - self.deployed
         if count <= 0:
             return 0
         if self.is_unlimited:
@@ -290,7 +292,11 @@ class FeatureSeats:
         Only seats that no client can be holding are taken.
         """
         before = self.deployed
-        if not available and not self.excess_seats:
+        if self.withheld:
+            too_many = self.deployed + self.withheld - self.desired_seats_in_service
+            count = max(0, min(self.free, too_many))
+            self.free, self.deployed = self.free - count, self.deployed - count
+        elif not available and not self.excess_seats:
             return 0  # The usual case for up to 5,000 features when a license is installed.
         for source in available:
             self.retire_scheduled_seats(source, self.retiring.get(source, 0))
@@ -317,7 +323,7 @@ class FeatureSeats:
         Pending retirements, whose seats have not left service yet, are canceled first.
         """
         self.retired = self.licensed_plus_overdraft - self.desired_seats_in_service - count
-        lacking = max(0, self.desired_seats_in_service - self.deployed)
+        lacking = max(0, self.desired_seats_in_service - self.withheld - self.deployed)
         self.deployed += lacking
         self._add_seats_at(to, lacking)
 
@@ -498,6 +504,7 @@ class AllocationTable:
         new_file: bool = True,
         state_version: int = LATEST_STATE_VERSION,
         overdraft: Callable[[str], int] = lambda feature: MAX_SEATS,
+        withheld: Mapping[str, int] | None = None,
     ) -> list[str]:
         """Update the table to match the license, and return the features that changed.
 
@@ -516,6 +523,7 @@ class AllocationTable:
             _copy_entitlement(seats, entitlements.get(feature), new_file or state_version < 2)
             if seats.overdraft:
                 seats.overdraft = min(seats.overdraft, overdraft(feature))
+            seats.withheld = withheld.get(feature, 0) if withheld and not seats.is_unlimited else 0
             seats.deploy_missing_seats(servers)
             seats.retire_excess_seats(available)
             if before != (seats.entitled, seats.status, seats.deployed):

@@ -4,8 +4,8 @@ A backup contains each feature's settings and the seats held for offline use and
 offline machine may still be using its seats after all servers are lost, so a restored pool must not
 grant them again. The license file and the policy are stored separately, and a restore installs them
 like any new license or policy. The members of LDAP groups are included, so that a restore does not
-depend on the directory, and so are the named users. `core.backup_parts` splits a large backup into
-parts.
+depend on the directory, and so are the named users and the sites. A site's own backup has
+its connection to the parent, but no lease. `core.backup_parts` splits a large backup into parts.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from licraft.core.pool_held_seats import (
 )
 from licraft.core.quota import QuotaState
 from licraft.core.state import PoolState, ServerState
+from licraft.core.uplink import Uplink
 
 _MAX_ANCESTORS = 20
 
@@ -73,6 +74,11 @@ def extract_backup(state: PoolState) -> PoolState:
             for feature, names in state.named_users.items()
             if names.users
         },
+        sites={
+            name: replace(site, limits=dict(site.limits), leases=dict(site.leases))
+            for name, site in state.sites.items()
+        },
+        uplink=state.uplink and Uplink(state.uplink.connection),
         rights=rights,
         kept=kept,
         bookings={

@@ -2,7 +2,7 @@
 
 The state of a very large pool has tens of megabytes. That is too much for one Raft command, and
 encoding it in one JSON call would stall the server. Each *part* is a `PoolState` with only some of
-the features, contacts, LDAP groups, named users, pool-held seats or bookings. The *head* has
+the features, contacts, LDAP groups, named users, pool-held seats, sites or bookings. The *head* has
 everything else.
 """
 
@@ -63,7 +63,7 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
     head = replace(
         saved, table=AllocationTable(), contacts={}, kept={}, rights=QuotaState(), bookings={}
     )
-    head.ldap, head.named_users = replace(saved.ldap, groups={}), {}
+    head.ldap, head.named_users, head.sites = replace(saved.ldap, groups={}), {}, {}
     return [
         (head, encode_state(head)),
         *cut(saved.table.features, lambda some: replace(empty, table=AllocationTable(some))),
@@ -75,6 +75,7 @@ def split_backup(saved: PoolState, part_bytes: int = PART_BYTES) -> list[tuple[P
             for part in cut(names.users, partial(with_named_users, feature))
         ),
         *cut(saved.kept, with_kept),
+        *cut(saved.sites, lambda some: replace(empty, sites=some)),
         *cut(saved.bookings, lambda some: replace(empty, bookings=some)),
     ]
 
@@ -99,6 +100,7 @@ def decode_backup(text: str) -> PoolState:
         saved.ldap.groups |= part.ldap.groups
         add_named_users(saved.named_users, part.named_users)
         saved.kept |= part.kept
+        saved.sites |= part.sites
         saved.bookings |= part.bookings
         for id, right in part.rights.held.items():
             saved.rights.add_claim(id, right)

@@ -170,6 +170,13 @@ class GroupChanged:
     repriced: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class SiteChanged:
+    """A site's record or lease has changed. If `site` is empty, a server's `demand` has."""
+
+    site: str
+
+
 Event = (
     FormPool
     | MembersChanged
@@ -193,6 +200,7 @@ Event = (
     | OfferSeats
     | QuotasChanged
     | GroupChanged
+    | SiteChanged
 )
 
 

@@ -28,10 +28,11 @@ CheckoutsToBook = tuple[tuple[str, str, int], ...]
 
 
 class HoldPurpose(StrEnum):
-    """Why the pool holds seats: for offline use or for a booking."""
+    """Why the pool holds seats: for offline use, for a booking or for a site (`core.sites`)."""
 
     OFFLINE = "offline"
     BOOKING = "booking"
+    SITE = "site"
 
 
 class HoldEndReason(StrEnum):
@@ -69,7 +70,7 @@ class PoolHeldSeats:
     free_s: int
     """When the seats become free. This allows extra time in case the holder's clock is slow."""
     about: str = ""
-    """The client machine of an offline checkout, or the job of a booking."""
+    """The client machine of an offline checkout, the job of a booking, or a site's name."""
     group: str = ""
     """The user group whose offline seats count toward the same policy limit."""
     lent: dict[str, JobStepSeats] = field(default_factory=dict)

@@ -39,6 +39,11 @@ def share_counter(key: str) -> str:
     return SHARE_PREFIX + key
 
 
+def unreserved_counter(feature: str) -> str:
+    """Return the quota counter for the holders of a feature who have no reservation."""
+    return f"{feature}/rest"
+
+
 def group_shares_key(feature: str) -> str:
     """Return the key whose `share_counter` counts the shares of groups that pay with `feature`."""
     return f" groups {feature}"

@@ -24,7 +24,9 @@ from licraft.core.policy import NO_POLICY, PolicyFile
 from licraft.core.pool_held_seats import Booking, PoolHeldSeats
 from licraft.core.prices import ProductUse
 from licraft.core.quota import QuotaState
+from licraft.core.sites import SeatDemand, Site
 from licraft.core.state_version import added_in_version
+from licraft.core.uplink import Uplink
 from licraft.core.wait_queue import QuotaWaiters, WaitCounts, WaitQueueState
 
 _UNIX_EPOCH_DAY = date(1970, 1, 1).toordinal()
@@ -107,6 +109,10 @@ class ServerState:
     """A number that no incarnation of an earlier generation exceeds."""
     witness: bool = field(default=False, metadata=added_in_version(4))
     """Whether the server only votes. A witness is always `drained`."""
+    public_url: str = field(default="", metadata=added_in_version(4))
+    """The one URL that the server gives to clients for the whole pool; empty if none."""
+    demand: tuple[SeatDemand, ...] = field(default=(), metadata=added_in_version(4))
+    """In a site or a parent pool: the seats that requests at this server are waiting for."""
 
     @property
     def next_incarnation(self) -> int:
@@ -117,9 +123,6 @@ class ServerState:
     def starts(self) -> int:
         """How many times this generation of the server has come up."""
         return max(0, self.incarnation - self.base_incarnation)
-
-    public_url: str = field(default="", metadata=added_in_version(4))
-    """The one URL that the server gives to clients for the whole pool; empty if none."""
 
     @property
     def is_voter(self) -> bool:
@@ -268,6 +271,10 @@ class PoolState:
     """The lists of named users, by feature."""
     named_users_due_s: int = field(default=0, metadata=added_in_version(4))
     """When the place of a removed user may next become free, or 0 if there is none."""
+    sites: dict[str, Site] = field(default_factory=dict, metadata=added_in_version(4))
+    """The pools that lease seats from this one, by site name."""
+    uplink: Uplink | None = field(default=None, metadata=added_in_version(4))
+    """Set if this pool is a site."""
 
     @property
     def instances(self) -> tuple[PoolInstance, ...]:

@@ -137,6 +137,11 @@ def public_text(key: VendorPublicKey) -> str:
     return _PUBLIC_NOTE.format(fingerprint=key.fingerprint) + pem.decode("ascii")
 
 
+def public_key_from_hex(text: str) -> VendorPublicKey:
+    """Return the public key whose 32 raw bytes are given in hexadecimal. Raises ValueError."""
+    return _wrap_public_key(Ed25519PublicKey.from_public_bytes(bytes.fromhex(text)))
+
+
 def is_locked(path: Path) -> bool:
     """Return whether a private key file is encrypted with a passphrase.
 

@@ -38,6 +38,7 @@ from typing import Any
 
 from licraft.core.license_terms import TermsDemand
 from licraft.core.prices import Price, ProductDemand
+from licraft.core.quota import unreserved_counter
 from licraft.errors import TextError
 from licraft.policies.ambiguity import (
     find_rule_ambiguities,
@@ -68,7 +69,6 @@ from licraft.util.text_input import normalize_nfc
 from licraft.util.user_host_matching import user_host_key
 
 MAX_NUMBER = 2**53
-UNRESERVED_KEY = "rest"
 _ACCESS_VERBS = ("allow", "deny")
 _QUOTA_VERBS = ("limit", "reserve")
 _MAX_OVERDRAFT_PATTERNS = 100
@@ -418,7 +418,7 @@ class Policy:
             own = (
                 r.key for r in reserving if r.product in ("", product) and applies(r.rule, r.key)
             )
-            found.append(next(own, f"{feature}/{UNRESERVED_KEY}"))
+            found.append(next(own, unreserved_counter(feature)))
         return tuple(dict.fromkeys(found))
 
     def list_reservations(
@@ -438,7 +438,7 @@ class Policy:
             )
             for each in self._list_reserving(feature, sold)
         ]
-        return (*found, (f"{feature}/{UNRESERVED_KEY}", 0)) if found else ()
+        return (*found, (unreserved_counter(feature), 0)) if found else ()
 
     def list_version_reservations(self, feature: str, at: datetime) -> list[tuple[str, str, int]]:
         """Return a feature's active reservations that are for a specific product version.

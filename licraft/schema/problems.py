@@ -13,6 +13,8 @@ PRODUCT_CAP = "cap"
 """The `cause` if a product has no seats left, so that more units would not help."""
 NAMED_USERS = "named_users"
 """The `cause` if the user has no place among the named users of a feature."""
+SITE_LEASE = "site_lease"
+"""The `cause` if a site has no valid lease for a feature, or cannot lease it at all."""
 RELAY_FAILED = "relay_failed"
 """The `cause` if a request for a particular server got no response from it, and changed nothing."""
 

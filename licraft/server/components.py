@@ -6,8 +6,14 @@ its group, as in `server.admin.changes.drain(...)`.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
 
+from licraft.core.events import SiteChanged
+from licraft.replication.engine import EngineStatus
+from licraft.schema.problems import Problem
+from licraft.schema.sites import SiteMessage, SiteReply
 from licraft.server.admin.administrators import AdministratorRegistry
 from licraft.server.admin.backups import BackupHandler
 from licraft.server.admin.change_handlers import AdminChangeHandlers
@@ -24,6 +30,7 @@ from licraft.server.admin.release_own_checkouts import OwnCheckoutsHandler
 from licraft.server.admin.release_requests import ReleaseRequests
 from licraft.server.admin.request_relay import RequestRelay
 from licraft.server.admin.settings_restore import SettingsRestorer
+from licraft.server.admin.sites import SiteHandlers
 from licraft.server.admin.usage_history import UsageHistory
 from licraft.server.admin.usage_reports import UsageReportService
 from licraft.server.admin.views import PoolViews
@@ -49,6 +56,7 @@ from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.retries import RetryResolver
 from licraft.server.checkout.seat_modes import SeatModes
+from licraft.server.checkout.site_demand import DemandPublisher
 from licraft.server.checkout.termination import CheckoutTerminator
 from licraft.server.consensus.pool_time import PoolTimeEstimator
 from licraft.server.consensus.server_lease import ServerLease
@@ -60,6 +68,7 @@ from licraft.server.events.stream import EventStream
 from licraft.server.health.checks import HealthChecks
 from licraft.server.health.degradation_alerts import DegradationAlerts
 from licraft.server.license.code_selection import CodeSelector
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.seats.borrower import Borrower
@@ -71,6 +80,16 @@ from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.lender import Lender
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.waiters import Waiter
+from licraft.server.sites.catalog import CatalogCache
+from licraft.server.sites.expiry import LeaseExpirer
+from licraft.server.sites.gateway import SiteGateway
+from licraft.server.sites.gathering import SeatGatherer
+from licraft.server.sites.leasing import SiteLeasing
+from licraft.server.sites.link import ParentLink
+from licraft.server.sites.messages import LeaseRequest, WatchRequest
+from licraft.server.sites.parent_client import ParentClient
+from licraft.server.sites.queueing import SiteQueue
+from licraft.server.sites.watches import SiteWatches
 from licraft.server.usage.backfill import UsageBackfill
 from licraft.server.usage.usage_log import UsageLog
 
@@ -126,6 +145,7 @@ class ClientComponents:
         activity: EventComponents,
         seats: SeatComponents,
         license_manager: LicenseManager,
+        leased: LeasedSeats,
         announce: Callable[[Waiter], None],
     ) -> None:
         """Build the components that serve clients.
@@ -166,6 +186,7 @@ class ClientComponents:
         )
         checkins = CheckinProcessor(context, grants, seats.ledger_sync, seat_modes, quotas)
         remote = RemoteSeatBroker(context, lease, grants, moves, responses, seat_modes, checkins)
+        self.demand = DemandPublisher(context, grants, codes, leased)
         self.acquirer = acquirer = SeatAcquirer(
             context,
             grants,
@@ -178,6 +199,7 @@ class ClientComponents:
             job_steps,
             seat_modes,
             remote,
+            self.demand,
             announce,
         )
         self.forwarder = forwarder = HeartbeatForwarder(context, lease, grants)
@@ -249,6 +271,62 @@ class ClientComponents:
         self.bookings = BookingManager(
             context, grants, responses, self.multi_feature, events, pricing
         )
+
+
+class SiteComponents:
+    """The components that lease seats from a parent pool, or to sites."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        lease: ServerLease,
+        grants: GrantManager,
+        license_manager: LicenseManager,
+        leased: LeasedSeats,
+        clients: ClientComponents,
+    ) -> None:
+        self._context, self._lease = context, lease
+        signer, responses, demand = clients.proof_signer, clients.responses, clients.demand
+        self.leased = leased
+        self.parent = ParentClient(context, signer)
+        self.link = ParentLink(context, leased, clients.access_rules, self.parent)
+        self.catalogs = catalogs = CatalogCache(context, license_manager)
+        self.gateway = gateway = SiteGateway(context, responses, signer)
+        gatherer = SeatGatherer(context, grants, clients.acquirer)
+        self._queue = queue = SiteQueue(context, grants, gatherer)
+        self.leasing = SiteLeasing(
+            context, gatherer, queue, responses, signer, demand, catalogs, gateway
+        )
+        self.watches = SiteWatches(context, lease, demand, catalogs, gateway)
+        self.expirer = LeaseExpirer(context)
+
+    def serve_lease(self, message: SiteMessage) -> Awaitable[SiteReply | Problem]:
+        """Handle a site's request for a lease."""
+        renew = partial(self.leasing.renew, key=message.key)
+        return self.gateway.serve("lease", message, LeaseRequest, renew)
+
+    def serve_watch(self, message: SiteMessage) -> Awaitable[SiteReply | Problem]:
+        """Handle a site's long poll."""
+        return self.gateway.serve("watch", message, WatchRequest, self.watches.watch)
+
+    def tick(self, status: EngineStatus) -> None:
+        """Run the periodic work of a site or a parent. Other pools have none."""
+        has_lease = self._lease.is_valid()
+        if self._context.state.uplink is None:
+            self.watches.tick()
+            self.expirer.tick(leads=status.leads and has_lease)
+            return
+        if has_lease:
+            self.leased.clock.tick()
+        self.link.tick(leads=status.leads and has_lease)
+
+    def on_site_changed(self, event: SiteChanged) -> None:
+        """React at once to new demand or a new lease, for which requests are waiting."""
+        if self._context.state.uplink is None:
+            self.watches.on_site_changed(event.site)
+            self._queue.on_site_changed(event.site)
+        elif self._lease.is_valid():
+            asyncio.get_running_loop().call_soon(lambda: self.tick(self._context.raft_status()))
 
 
 class AdminComponents:
@@ -334,4 +412,5 @@ class AdminComponents:
         self.relay = RequestRelay(context)
         self.process_control = ProcessControl(context, lease, changes)
         self.named_users = NamedUserHandlers(context, views, changes)
+        self.sites = SiteHandlers(context, changes)
         self.administrators = AdministratorRegistry(context, changes)

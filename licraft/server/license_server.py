@@ -31,6 +31,7 @@ from licraft.core.events import (
     QuotasChanged,
     SeatsBorrowed,
     ServerCameUp,
+    SiteChanged,
 )
 from licraft.core.state import PoolState
 from licraft.errors import DataError
@@ -45,6 +46,7 @@ from licraft.server.components import (
     ClientComponents,
     EventComponents,
     SeatComponents,
+    SiteComponents,
 )
 from licraft.server.config import ServerConfig
 from licraft.server.consensus.lease_renewal import LeaseRenewer
@@ -59,6 +61,7 @@ from licraft.server.context import ServerContext
 from licraft.server.draining import ServerDrainer
 from licraft.server.heartbeat_handler import HeartbeatHandlerSelector
 from licraft.server.leader import LeaderDuties
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.public_url import PublicUrlPublisher
 from licraft.server.seats.ledger_file import boot_id
@@ -78,10 +81,10 @@ _MultiCheckoutHandler = Callable[[CheckoutsRequest], CheckoutsResult | Awaitable
 class LicenseServer:
     """One server of a pool, which owns all components and drives their periodic work.
 
-    HTTP routes reach the components through the groups `activity`, `seats`, `clients` and `admin`.
-    Handlers for performance-critical requests, and for requests that a policy may deny, are instead
-    direct attributes of this class. Call `run`, or call `tick` whenever the scheduler says that it
-    is due.
+    HTTP routes reach the components through the groups `activity`, `seats`, `clients`, `sites` and
+    `admin`. Handlers for performance-critical requests, and for requests that a policy may deny,
+    are instead direct attributes of this class. Call `run`, or call `tick` whenever the scheduler
+    says that it is due.
     """
 
     def __init__(
@@ -130,14 +133,15 @@ class LicenseServer:
         self.activity = activity = EventComponents(context)
         self.events = events = activity.stream
         self._change_events = ChangeEventEmitter(context, lease, events)
-        self.seats = seats = SeatComponents(
-            context, lease, events, boot_id() if boot is None else boot
-        )
+        boot = boot_id() if boot is None else boot
+        self.seats = seats = SeatComponents(context, lease, events, boot)
         self.grants = grants = seats.grants
         self.license_manager = license_manager = LicenseManager(context)
+        leased = LeasedSeats(context, boot)
         self.clients = clients = ClientComponents(
-            context, lease, activity, seats, license_manager, self._emit_waiting_event
+            context, lease, activity, seats, license_manager, leased, self._emit_waiting_event
         )
+        self.sites = SiteComponents(context, lease, grants, license_manager, leased, clients)
         self.access_rules = rules = clients.access_rules
         self.admin = admin = AdminComponents(
             context, lease, self._time, activity, seats, license_manager, clients
@@ -230,6 +234,7 @@ class LicenseServer:
                     Solicit: lender.schedule_lend_response,
                     Claim: moves.on_handover_requested,
                     LicenseChanged: lambda _: license_manager.refresh(),
+                    SiteChanged: self.sites.on_site_changed,
                     ServeFirst: lambda event: grants.waiting.move_to_front(event.id),
                     PreferLeader: lambda event: leader.transfer_leadership(event.server),
                 }
@@ -319,6 +324,7 @@ class LicenseServer:
         self._witness.tick()
         self._draining.tick()
         self.leader.tick(status)
+        self.sites.tick(status)
         if self.lease.is_up:
             self.seats.ledger_sync.tick(status)
             self.seats.grant_times.tick(
@@ -367,6 +373,7 @@ class LicenseServer:
         self.clients.responses.refresh_server_list(
             self.state, self.engine.status(), self._context.reloadable.public_url
         )
+        self.clients.responses.site = None if self.state.uplink is None else self.sites.leased
         self.access_rules.load_if_changed()
         self._defer_checkouts_while_policy_loads()
 
@@ -387,6 +394,7 @@ class LicenseServer:
         self._context.tasks.cancel_all()
         self.admin.usage_reports.close()
         self.proposer.close()
+        await self.sites.parent.close()
         await self._time.close()
         await self.admin.audit_log.close()
         self.activity.denials.close()

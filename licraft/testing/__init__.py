@@ -32,6 +32,7 @@ if TYPE_CHECKING:
         late,
         twice,
     )
+    from licraft.testing.site_link import SiteLink
 
 __all__ = [
     "COMMITTED",
@@ -46,13 +47,19 @@ __all__ = [
     "PriceCode",
     "ScriptedEngine",
     "SharedLog",
+    "SiteLink",
     "VirtualLoop",
     "late",
     "run_virtual",
     "twice",
 ]
 
-_LAZY_MODULES = {"InProcessPool": "pool", "VirtualLoop": "loop", "run_virtual": "loop"}
+_LAZY_MODULES = {
+    "InProcessPool": "pool",
+    "VirtualLoop": "loop",
+    "run_virtual": "loop",
+    "SiteLink": "site_link",
+}
 
 
 def __getattr__(name: str) -> object:

@@ -37,6 +37,7 @@ from licraft.schema.problems import Problem
 from licraft.server.config import ServerConfig
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license_server import LicenseServer
+from licraft.server.sites.parent_client import ParentError, ParentTransport
 from licraft.system.ldap.messages import Directory
 from licraft.system.notifications import NotificationChannel
 from licraft.testing.clock import ManualClock
@@ -138,6 +139,8 @@ class InProcessPool:
         self.witnesses = set(witnesses)
         self.directories: dict[str, Directory] = {}
         """The source of LDAP groups for each server that has one. Set it before they start."""
+        self.parent_link: ParentTransport | None = None
+        """How the servers reach their parent, if the pool is a site (see `SiteLink`)."""
         self._secret = secret
         self._strangers = frozenset(strangers)
         self._leader_handback = leader_handback
@@ -459,6 +462,7 @@ class InProcessPool:
         engine.apply_up_to(min(replayed, self.log.index))
         server = InProcessServer(config, machine, engine, self.clocks[name], self._boot_ids[name])
         engine.handler = server.handle_rpc
+        server.sites.parent.connect = lambda _: self._get_parent_link()
         if isinstance(engine, SimulatedRaftEngine):
             engine.on_change = server.on_engine_status_changed
         self._servers[name] = server
@@ -466,6 +470,11 @@ class InProcessPool:
         ticking.add_done_callback(_report_task_exception)
         self._server_tasks[name] = ticking
         return server
+
+    def _get_parent_link(self) -> ParentTransport:
+        if self.parent_link is None:
+            raise ParentError("the pool has no `parent_link`")
+        return self.parent_link
 
     def join(self, name: str, generation: int = 1) -> InProcessServer:
         """Start a new server with an empty disk. It joins once it has been added to the pool.

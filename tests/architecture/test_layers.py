@@ -34,14 +34,14 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "config": _BASE,
     "provisioning": (*_BASE, "config", "system.certificate_names"),
     "licensing": (*_BASE, "core", "offline.machine_id", "schema"),
-    "policies": (*_BASE, "core.license_terms", "core.prices", "schema"),
+    "policies": (*_BASE, "core.license_terms", "core.prices", "core.quota", "schema"),
     "offline": (*_BASE, "schema"),
     "reports": ("core.license", "schema", "util"),
     "replication": (*_BASE, "core", "schema", "system"),
     "client": (*_BASE, "core.product_version", "offline", "schema", "system.dns"),
     "server": _SERVER,
     "api": (*_SERVER, "server"),
-    "daemon": (*_SERVER, "api", "server"),
+    "daemon": (*_SERVER, "api", "client.clock", "client.transport", "server"),
     "testing": (*_SERVER, "api", "client", "server"),
     "vendor": ("core.license", "errors", "licensing"),
     "pytest_fixtures": ("testing",),
@@ -55,7 +55,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
 
 SERVER_LAYERS = (
     *("config", "context", "consensus", "events", "usage"),
-    *("seats", "license", "checkout", "health", "admin"),
+    *("seats", "license", "checkout", "sites", "health", "admin"),
 )
 """The layers of `server/`, lowest first. Its other modules assemble them, and may import all."""
 

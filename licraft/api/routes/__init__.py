@@ -21,6 +21,7 @@ from licraft.api.routes import (
     queue,
     seat_release,
     servers,
+    sites,
     usage,
 )
 
@@ -37,6 +38,7 @@ ROUTES = (
     *policy.ROUTES,
     *pool.ROUTES,
     *servers.ROUTES,
+    *sites.ROUTES,
     *backups.ROUTES,
     *events.ROUTES,
     *usage.ROUTES,
@@ -53,6 +55,7 @@ EXAMPLES = {
     **policy.EXAMPLES,
     **pool.EXAMPLES,
     **servers.EXAMPLES,
+    **sites.EXAMPLES,
     **backups.EXAMPLES,
     **usage.EXAMPLES,
     **notifications.EXAMPLES,

@@ -24,6 +24,8 @@ from licraft.core.rules import (
     seat_distribution,
     server_liveness,
     settings,
+    sites,
+    uplink,
     wait_queue,
 )
 from licraft.core.rules.registry import RULES
@@ -48,5 +50,7 @@ __all__ = [
     "seat_distribution",
     "server_liveness",
     "settings",
+    "sites",
+    "uplink",
     "wait_queue",
 ]

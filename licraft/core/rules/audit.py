@@ -36,6 +36,7 @@ from licraft.core.policy import PolicyFile
 from licraft.core.price_schedules import current_prices
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.registry import RULES, rule_for
+from licraft.core.site_commands import JoinParent
 from licraft.core.state import PoolState
 
 MAX_TEXT = 400
@@ -94,6 +95,9 @@ def _describe_command(command: Command) -> str:
     if isinstance(command, SyncLdapGroups):
         accepted = _format_value(command.accepted)
         return f"sync ldap groups accepted={accepted}" if accepted else "sync ldap groups"
+    if isinstance(command, JoinParent):  # The proxy's URL may contain a password.
+        link = command.connection
+        return f"join parent site={link.site} parent={link.parent} urls={_format_value(link.urls)}"
     if isinstance(command, InstallPolicy):
         command = replace(command, ldap=None)
     name = type(command).__name__
@@ -133,6 +137,8 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
         users = listed.users if listed else {}
         user = users.get(command.user)
         return {"status": user.status if user else "", "assigned": str(len(users))}
+    if isinstance(name := getattr(command, "site", None), str):
+        return _describe_site(state, name)
     if isinstance(command, SetClock):
         return {"clock": _format_pool_time(state)}
     feature = getattr(command, "feature", None)
@@ -151,6 +157,15 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
     if server is not None:
         found |= {"state": server.state_name, "drained": _format_value(server.drained)}
     return found
+
+
+def _describe_site(state: PoolState, name: str) -> dict[str, str]:
+    site = state.sites.get(name)
+    if site is None:
+        return {}
+    seats = sum(state.kept[id].count for id in site.leases if id in state.kept)
+    found = {"credential": site.credential[:8] or "revoked", "leased": str(seats)}
+    return found | {"limits": _format_value(site.limits)}
 
 
 def _format_pool_time(state: PoolState) -> str:

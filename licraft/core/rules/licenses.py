@@ -8,6 +8,7 @@ expire according to the pool clock (`core.rules.pool_clock`).
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import (
@@ -32,7 +33,10 @@ from licraft.core.product_version import SeatsByVersion
 from licraft.core.rules import named_users, seat_borrowing
 from licraft.core.rules.quota import begin_quota_recount
 from licraft.core.rules.registry import rule_for
+from licraft.core.sites import resolve_limits
 from licraft.core.state import PoolState
+
+_ALL_SEATS = 10**12
 
 
 @rule_for(InstallLicense)
@@ -41,7 +45,8 @@ def install_license(
 ) -> CommandOutcome:
     """Replace the license file with one that has a higher sequence number."""
     old = state.license
-    if state.restore_parts:  # The missing backup parts may contain offline seats.
+    # Missing backup parts may contain offline seats, and a site's seats come from its parent.
+    if state.restore_parts or state.uplink is not None:
         return refused_outcome(DenialCode.INVALID_LICENSE, old.sequence)
     if command.base is not None and command.base != old.sequence:
         return CommandOutcome(CommandEffect.NONE, old.sequence)
@@ -111,6 +116,7 @@ def sync_seats_with_license(
         new_file=new_file,
         state_version=state.version,
         overdraft=state.policy.overdraft_lookup,
+        withheld=_count_withheld_seats(state),
     )
     recounts_terms = state.version >= 4 and _mark_terms_for_recount(state, before)
     if recounts_terms or any(
@@ -126,6 +132,25 @@ def sync_seats_with_license(
     if state.version >= 4:
         named_users.sync_lists_with_license(state)
     events.append(LicenseChanged(state.license.sequence))
+
+
+def _count_withheld_seats(state: PoolState) -> dict[str, int]:
+    """Return how many more seats than a restored pool knows of its sites may hold, by feature.
+
+    If a feature has several codes, the sites' seats may be those of any code, so all are withheld.
+    """
+    unreported = [site for site in state.sites.values() if site.restored_limits is not None]
+    codes = Counter(code.feature for code in state.license.codes if unreported and not code.price)
+    withheld = Counter[str]()
+    for site in unreported:
+        known = Counter[str]()
+        for id, lease in site.leases.items():
+            if lease.instance == site.instance and not site.serial and id in state.kept:
+                known[lease.seat_class.feature] += state.kept[id].count
+        for feature, count in codes.items():
+            cap = resolve_limits(site.restored_limits or {}, feature).cap
+            withheld[feature] += _ALL_SEATS if cap and count > 1 else max(0, cap - known[feature])
+    return withheld
 
 
 def _mark_terms_for_recount(state: PoolState, before: dict[str, SeatsByVersion]) -> bool:

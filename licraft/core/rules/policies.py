@@ -16,7 +16,7 @@ from licraft.core.command_outcomes import (
 from licraft.core.commands import InstallPolicy
 from licraft.core.events import Event, PolicyChanged
 from licraft.core.ldap_groups import LdapState
-from licraft.core.rules import licenses
+from licraft.core.rules import licenses, sites
 from licraft.core.rules.ldap_groups import apply_ldap_sync, is_fully_staged
 from licraft.core.rules.registry import rule_for
 from licraft.core.state import PoolState
@@ -29,6 +29,8 @@ def install_policy(state: PoolState, command: InstallPolicy, events: list[Event]
     The new policy applies from the next checkout.
     """
     new, old = command.policy, state.policy
+    if state.uplink is not None:
+        return refused_outcome(DenialCode.INVALID_REQUEST)
     if new == old:
         return CommandOutcome(CommandEffect.DONE, old.number)
     if new.number <= old.number:
@@ -39,6 +41,7 @@ def install_policy(state: PoolState, command: InstallPolicy, events: list[Event]
     state.rights = state.rights.copy_for_new_policy(
         new.number if command.counts else 0, state.index
     )
+    sites.count_leases_as_unreserved(state)
     events.append(PolicyChanged(new.number))
     if old.overdraft != new.overdraft and state.license.sequence:
         licenses.sync_seats_with_license(state, events)

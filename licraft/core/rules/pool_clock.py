@@ -13,7 +13,7 @@ from datetime import date
 from licraft.core.command_outcomes import NO_EFFECT, CommandEffect, CommandOutcome
 from licraft.core.commands import SetClock
 from licraft.core.events import Event
-from licraft.core.rules import licenses, named_users
+from licraft.core.rules import licenses, named_users, sites
 from licraft.core.rules.registry import rule_for
 from licraft.core.rules.wait_queue import record_log_index_timestamp
 from licraft.core.state import PoolState
@@ -79,6 +79,7 @@ def _record_clock_jump(state: PoolState, step_s: int) -> None:
     jump_s = step_s - int(state.lease_s) - _LONGEST_STEP_S
     # While any server is too old to know this field, no server updates it.
     if jump_s > 0 and state.version >= SetClock.SINCE:
+        sites.postpone_lease_ends(state, jump_s)
         # A new jump must not age the earlier ones.
         state.jumps = tuple((other_s, to_s + jump_s) for other_s, to_s in state.jumps)
         jumps = sorted([*_undoable_clock_jumps(state), (jump_s, state.clock_s)], reverse=True)

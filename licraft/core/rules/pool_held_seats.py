@@ -35,7 +35,7 @@ from licraft.core.rules.quota import move_claim
 from licraft.core.rules.registry import rule_for
 from licraft.core.state import PoolState, ServerState
 
-_CLOCK_MARGIN_S = 900
+CLOCK_MARGIN_S = 900
 """How far small corrections may have moved the pool clock ahead of true time."""
 
 
@@ -238,4 +238,4 @@ def _earliest_safe_release_time_s(state: PoolState, until_s: int) -> int:
     the pool clock, and the pool clock may be corrected by up to a minute at once.
     """
     left_s = max(0, until_s - state.time_s)
-    return until_s + round(left_s * state.drift) + _CLOCK_MARGIN_S
+    return until_s + round(left_s * state.drift) + CLOCK_MARGIN_S

@@ -20,7 +20,7 @@ from licraft.core.command_outcomes import (
     refused_outcome,
 )
 from licraft.core.commands import RestorePart, RestorePool, SetOldCa, SetPool
-from licraft.core.events import AllocationsChanged, Event
+from licraft.core.events import AllocationsChanged, Event, SiteChanged
 from licraft.core.invariants import check_invariants
 from licraft.core.leases import LEASES_PER_TTL
 from licraft.core.named_users import add_named_users, is_valid_user_key
@@ -35,6 +35,7 @@ from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.registry import rule_for
 from licraft.core.rules.seat_distribution import has_valid_borrowing_limits
 from licraft.core.rules.settings import set_old_ca_expiry, update_pool_settings
+from licraft.core.rules.sites import are_valid_sites, restore_sites
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.state import PoolInstance, PoolState
 from licraft.core.state_version import LATEST_STATE_VERSION
@@ -89,6 +90,9 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         state.ldap = replace(saved.ldap, groups=groups, revision=state.index)
         state.named_users = {}
         _restore_named_users(state, saved)
+        state.sites, state.uplink = {}, saved.uplink
+        restore_sites(state, saved.sites)
+        events.append(SiteChanged(""))
     if not state.audit.count:
         state.audit = saved.audit
     state.restore_index, state.restore_parts = state.index if parts else 0, parts
@@ -134,6 +138,7 @@ def restore_backup_part(
         state.ldap.groups |= part.ldap.groups
         state.ldap.revision = state.index
     _restore_named_users(state, part)
+    restore_sites(state, part.sites)
     state.restore_parts = command.left
     events += map(AllocationsChanged, changed)
     return DONE
@@ -162,6 +167,7 @@ def is_restorable(saved: PoolState, version: int = LATEST_STATE_VERSION) -> bool
         and all(0 <= time_s <= MAX_TIMESTAMP_S for time_s in times)
         and are_pool_held_seats_consistent(saved)
         and _are_valid_named_users(saved)
+        and are_valid_sites(saved.sites)
         and 0 <= saved.time_s <= MAX_TIMESTAMP_S
         and _are_valid_feature_settings(saved.table.features, version)
     )
@@ -189,6 +195,8 @@ def _is_valid_backup_part(state: PoolState, part: PoolState) -> bool:
     must exist.
     """
     if len(state.kept) + len(part.kept) > MAX_POOL_HELD or not _are_valid_named_users(part):
+        return False
+    if not are_valid_sites(part.sites):
         return False
     for id, kept in part.kept.items():
         known = kept.feature in state.table.features or kept.feature in part.table.features

@@ -59,6 +59,7 @@ def mark_server_up(state: PoolState, command: ServerUp, events: list[Event]) -> 
     server.lease_serial = server.requests = server.down_index = 0
     server.results = ()
     server.in_use, server.waiting, server.quota_turns, server.offers = {}, {}, {}, {}
+    server.demand = ()
     server.products = ()
     server.reclaimed = False
     for other in state.servers.values():  # Their last reports may be from before an outage.
@@ -109,7 +110,7 @@ def mark_server_down(state: PoolState, command: ServerDown, events: list[Event])
         return NO_EFFECT
     server.status = ServerStatus.DOWN
     server.down_index = state.index
-    server.waiting, server.quota_turns, server.offers = {}, {}, {}
+    server.waiting, server.quota_turns, server.offers, server.demand = {}, {}, {}, ()
     membership.clear_preferred_leader(state, server)
     state.membership += 1
     events.append(command)

@@ -155,6 +155,12 @@ class AdminChangeHandlers:
 
     async def install_policy(self, request: PolicyRequest) -> PolicyInstalled | Problem:
         """Validate and install a policy, which holds the site's rules for using features."""
+        if (uplink := self._context.state.uplink) is not None:
+            detail = (
+                f"this pool is the site {uplink.connection.site}, which follows its parent's "
+                f"policy: install the policy in the pool {uplink.connection.parent}"
+            )
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         try:
             policy = await self._rules.preload(request.text)
         except TextError as fault:

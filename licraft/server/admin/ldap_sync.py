@@ -128,6 +128,8 @@ class LdapSynchronizer:
         context, state = self._context, self._context.state
         if self._directory is None or not state.policy.ldap_groups or state.is_restore_pending:
             return
+        if state.uplink is not None:
+            return  # The groups come from the parent pool.
         now, interval_s = context.now(), self._directory.interval_s
         if self._due_s is None or state.ldap.synced_s != self._synced_s:
             self._synced_s = state.ldap.synced_s

@@ -42,6 +42,7 @@ from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
+from licraft.server.checkout.site_demand import DemandPublisher
 from licraft.server.checkout.wait_evaluator import GrantPlans, WaitEvaluator, list_needed_seats
 from licraft.server.consensus.table_publisher import TablePublisher
 from licraft.server.context import ServerContext
@@ -80,11 +81,13 @@ class SeatAcquirer:
         steps: JobStepManager,
         modes: SeatModes,
         remote: RemoteSeatBroker,
+        demand: DemandPublisher,
         announce: Callable[[Waiter], None],
     ) -> None:
         """Create the acquirer; `announce` emits the event that a request has begun to wait."""
         self._context = context
         self._announce = announce
+        self._demand = demand
         self._grants = grants
         self._waiting = grants.waiting
         self._borrower = borrower
@@ -119,6 +122,7 @@ class SeatAcquirer:
         self._waiting.tick()
         for publisher in self._publishers:
             publisher.tick(self._grants.incarnation)
+        self._demand.tick()
 
     async def acquire_all(
         self, acquire_request: AcquireRequest
@@ -129,11 +133,15 @@ class SeatAcquirer:
         key = waiter.id, acquire_request.client.id
         if not acquire_request.is_failover:
             self._running[key] = attempt
+        if self._demand.is_enabled:
+            self._demand.attempts[attempt] = None
         try:
             while done is None:
                 done = await self._try_acquire_with_rollback(attempt)
                 if attempt.withdrawal is not None and not isinstance(done, list):
                     done = _superseded(attempt)
+                elif isinstance(done, tuple) and self._demand.hold_for_other_pools(attempt, *done):
+                    done = None
                 elif (
                     isinstance(done, tuple)
                     and done[1].code in _CAPACITY_DENIALS
@@ -142,6 +150,7 @@ class SeatAcquirer:
                     attempt.is_final_check = not await self._have_groups_changed(attempt, done[0])
                     done = None
         finally:
+            self._demand.attempts.pop(attempt, None)
             if self._running.get(key) is attempt:
                 del self._running[key]
             if attempt.withdrawal is not None:

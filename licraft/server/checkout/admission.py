@@ -102,7 +102,9 @@ class AdmissionController:
         already be committed for this request.
         """
         plan = self._plan_grant(request, client, id, options, claim_id)
-        state = self._replicated.state
+        state, site = self._replicated.state, self._responses.site
+        if site is not None and isinstance(plan, GrantPlan):
+            return site.check_can_grant(request.feature) or plan
         if state.named_users and isinstance(plan, GrantPlan):
             return restrict_plan(state, request.feature, client.user, plan)
         return plan

@@ -10,7 +10,7 @@ them, queued as if the request had arrived when the booking was made.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -36,9 +36,9 @@ from licraft.schema.bookings import (
     BookingRequest,
     BookingView,
 )
-from licraft.schema.checkouts import CheckoutsRequest, ClientInfo, FeatureCount
+from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo, FeatureCount
 from licraft.schema.events import EventKind
-from licraft.schema.problems import Problem
+from licraft.schema.problems import SITE_LEASE, Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.pricing import Pricing
@@ -52,6 +52,7 @@ from licraft.server.seats.transfer import transfer_checkouts
 from licraft.util.clock import format_timestamp
 from licraft.util.text_input import sanitize_name
 from licraft.util.user_host_matching import is_same_user
+from licraft.util.value_parsing import format_duration
 
 _COMMIT_TIMEOUT_S = 5.0
 _CHECK_INTERVAL_S = 1.0
@@ -111,6 +112,9 @@ class BookingManager:
             return 400, self._time_in_past_error("from")
         if (known := await self._respond_if_already_booked(request, client, from_s)) is not None:
             return known
+        until_s = (from_s or self._state.time_s) + round(request.seconds)
+        if (denial := self._check_site_lease(request.features, until_s)) is not None:
+            return denial.status, denial
         checkout_request = CheckoutsRequest(
             request.features, request.wait, client=request.client, waited=request.waited
         )
@@ -222,6 +226,22 @@ class BookingManager:
             for checkout in held if future.result().effect is CommandEffect.DONE else ():
                 self._events.record_checkout_end(checkout, EventKind.RETURNED)
 
+    def _check_site_lease(self, features: Iterable[str], until_s: int) -> Problem | None:
+        """Return a denial if this pool is a site, and the booking would outlast its lease."""
+        site = self._responses.site
+        if site is None:
+            return None
+        for feature in features:
+            for way in self._pricing.list_alternatives(CheckoutRequest(feature), may_level=False):
+                left_s = site.seconds_left(way.feature)
+                if left_s and self._state.time_s + left_s < until_s:
+                    detail = (
+                        f"{feature}: a booking at this site must end with its lease, within "
+                        f"{format_duration(int(left_s))}: book less time, or use the parent pool"
+                    )
+                    return Problem(403, DenialCode.LIMIT_REACHED, detail, cause=SITE_LEASE)
+        return None
+
     def _commit_failed_error(self) -> Problem:
         return self._responses.failover_error(
             DenialCode.OVERLOADED, "the pool could not commit the booking: try again"
@@ -286,6 +306,11 @@ class BookingManager:
         if begins_s >= _START_LIMIT_S:  # An older release accepted this booking.
             detail = f"the booking of job {job} begins too far ahead: end it, and book again"
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="id")
+        is_more = any(count > booking.features.get(name, 0) for name, count in features.items())
+        if (is_more or (until_s or 0) > booking.until_s) and (
+            denial := self._check_site_lease(features, until_s or booking.until_s)
+        ):
+            return denial
         for feature in booking.features:
             used, left = self._seats_in_use(job, feature), features.get(feature, 0)
             if used > left:

@@ -94,6 +94,9 @@ class HeartbeatCheckinHandler:
         denial = self._responses.check_can_serve()
         if denial is not None:
             return denial.status, denial
+        site = self._responses.site
+        if site is not None and site.clock.age_s() is None:
+            return 503, site.unconfirmed_lease_error()
         results: list[HeartbeatResult | asyncio.Future[HeartbeatResult]] = []
         waiting: list[asyncio.Future[HeartbeatResult]] = []
         grants = self._grants
@@ -133,6 +136,8 @@ class HeartbeatCheckinHandler:
         done = cast(list[HeartbeatResult], results)
         if self._terminator.is_needed:
             self._terminator.end_due_checkouts(request.tokens, done)
+        if site is not None:
+            site.limit_renewals(request.tokens, done)
         return 200, self._responses.build_heartbeat_response(done, request.servers_version)
 
     def checkin(self, request: CheckinRequest) -> CheckinResult | Awaitable[CheckinResult]:
@@ -197,6 +202,8 @@ class HeartbeatCheckinHandler:
             return denial.status, denial
         if self._terminator.is_needed:
             self._terminator.end_due_checkouts(request.tokens, done)
+        if self._responses.site is not None:
+            self._responses.site.limit_renewals(request.tokens, done)
         return 200, self._responses.build_heartbeat_response(done, request.servers_version)
 
     def _result_or_pending(

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import hmac
+import math
 from base64 import b32encode
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import date
@@ -449,7 +450,14 @@ class OfflineCheckoutHandler:
             longest_s = min(longest_s, DEFAULT_MAX_OFFLINE_S)  # A client checks its price code.
         if rule is not None and rule.time_s < longest_s:
             longest_s, whose = rule.time_s, self._describe_policy_rule(rule)
+        if (left_s := self._lease_left_s(feature)) < longest_s:
+            longest_s, whose = left_s, "the time left on this site's lease"
         return longest_s, whose
+
+    def _lease_left_s(self, feature: str) -> float:
+        """Return the whole seconds until a site's lease ends. Other pools have no such limit."""
+        site = self._responses.site
+        return math.inf if site is None else float(int(site.seconds_left(feature) or 0))
 
     def _find_own_codes(self, id: str, feature: str, wanted: CodeFilter) -> list[CodeGroup]:
         """Return the valid license codes under which a checkout has its seats, if that is known."""
@@ -514,7 +522,8 @@ class OfflineCheckoutHandler:
     def _describe_policy_rule(self, rule: PolicyRule | None) -> str:
         if rule is None:
             return "the policy"
-        return f"`{rule}` in line {rule.line} of policy {self._rules.policy.number}"
+        source = f"`{rule}` in line {rule.line} of policy {self._rules.policy.number}"
+        return f"{source}: {rule.say}" if rule.say else source
 
     # -- committing -------------------------------------------------------------------------
 
@@ -557,6 +566,8 @@ class OfflineCheckoutHandler:
         if group is not None:
             version, options = group.code.version, group.code.program_options
         key = self._signer.key
+        # After an outage, the pool clock lags, and a site's lease does not.
+        until_s = int(min(kept.until_s, self._state.time_s + self._lease_left_s(kept.feature)))
         ticket = Ticket(
             id,
             kept.requested_feature,
@@ -566,7 +577,7 @@ class OfflineCheckoutHandler:
             self._derive_holder_key(id),
             kept.about.split() or machine,
             self._state.time_s,
-            kept.until_s,
+            until_s,
             kept.client.user,
             kept.client.host,
             version or "",
@@ -574,7 +585,7 @@ class OfflineCheckoutHandler:
             group.code.code if group is not None else "",
         )
         text = sign_ticket(ticket, key.sign)
-        seat = OfflineSeat(id, ticket.feature, ticket.count, format_timestamp(kept.until_s), text)
+        seat = OfflineSeat(id, ticket.feature, ticket.count, format_timestamp(until_s), text)
         if product is not None:
             seat.paid = FeatureCount(kept.feature, kept.count)
         return seat

@@ -27,6 +27,7 @@ from licraft.policies.policy import (
 )
 from licraft.policies.rule import DEFAULT_PRIORITY, PolicyRule
 from licraft.policies.schedule import to_utc_datetime
+from licraft.policies.site_rules import adapt_for_site
 from licraft.policies.subjects import PolicyClient
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import Problem
@@ -158,9 +159,10 @@ class PolicyEvaluator:
             await self.preload(body.decode())
 
     def _parse_in_thread(self, text: str, allow_ldap: bool) -> asyncio.Future[Policy]:
-        features = list(self._replicated.state.table.features)
+        state = self._replicated.state
+        features, is_site = list(state.table.features), state.uplink is not None
         return asyncio.get_running_loop().run_in_executor(
-            None, _parse_policy, text, features, allow_ldap
+            None, _parse_policy, text, features, allow_ldap, is_site
         )
 
     def _on_parsed(self, reading: asyncio.Future[Policy]) -> None:
@@ -389,9 +391,10 @@ class PolicyEvaluator:
         return max(1, len(seats.versions)) if seats is not None else 1
 
 
-def _parse_policy(text: str, features: list[str], allow_ldap: bool) -> Policy:
+def _parse_policy(text: str, features: list[str], allow_ldap: bool, is_site: bool) -> Policy:
     """Parse a policy and index its rules by feature, so that the event loop does not have to."""
     policy = read_policy(text, allow_ldap=allow_ldap)
+    policy = adapt_for_site(policy) if is_site else policy
     policy.preload_features(features)
     return policy
 

@@ -33,7 +33,12 @@ from licraft.core.events import CheckoutMoved
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license import UNCOUNTED_SEATS
 from licraft.core.license_terms import choose_terms
-from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
+from licraft.core.pool_held_seats import (
+    HoldPurpose,
+    booked_seats_id,
+    is_step_checkout,
+    job_of_checkout,
+)
 from licraft.core.prices import Product, ProductClaim, ProductDemand, requested_feature
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.quota import ProductQuotaKind, QuotaClaim, share_counter
@@ -150,6 +155,9 @@ class QuotaClaimer:
         Also return None if the committed claim `claim_id` is already sufficient.
         """
         demand = self._rules.quota_demand(request.feature, request.client, product_name(request))
+        if wanted.terms:  # A site's seats are unreserved ones, and limits are for people.
+            reserved = self._rules.active_reservations(request.feature)
+            demand = QuotaDemand((reserved[-1][0],), (), reserved) if reserved else None
         seats = self._state.table.features.get(request.feature)
         version = request.version
         if (
@@ -737,6 +745,8 @@ class QuotaClaimer:
         kept = self._state.kept.get(id)
         if kept is None or kept.written_off or not kept.requested_count:
             return None
+        if kept.purpose is HoldPurpose.SITE:
+            return None  # The state machine counts leased seats itself.
         claim = self._state.rights.held.get(id, _NO_CLAIM)
         terms = self._codes.terms_to_backfill(kept.feature, claim, None)
         missing = _MissingClaim(id, kept.feature, kept.count, (), terms)

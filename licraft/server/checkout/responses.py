@@ -28,6 +28,7 @@ from licraft.schema.servers import ServerEntry, ServerList
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.license.code_selection import has_options
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.util.clock import format_timestamp
 
@@ -51,6 +52,8 @@ class ResponseBuilder:
         self._servers = cast(ServerList, msgspec.Raw(b"null"))
         self._version = -1
         self._public_url = ""
+        self.site: LeasedSeats | None = None
+        """Set if the pool is a site, whose lease limits every response."""
 
     def refresh_server_list(self, state: PoolState, status: EngineStatus, public_url: str) -> None:
         """Update the cached server list, which clients use for failover.
@@ -71,6 +74,8 @@ class ResponseBuilder:
 
     def build_grant(self, a: LedgerCheckout, ttl_s: float) -> Authorization:
         """Build the response for a granted checkout."""
+        if self.site is not None:
+            ttl_s = self.site.limit_ttl(a.feature, ttl_s)
         second = int(a.granted_at_s)
         if second != self._granted_at[0]:
             self._granted_at = (second, format_timestamp(a.granted_at_s))
@@ -209,7 +214,10 @@ class ResponseBuilder:
             asked = f"{count} requested" if count > 1 else "none left"
             detail = f"{asked}, {in_use} of {seats.deployed} seats are in use"
             away = seats.commuters - seats.leveled
-            detail += f", {away} offline or booked" if away else ""
+            where = "offline, booked or at sites" if away and self._lease.state.sites else ""
+            detail += f", {away} {where or 'offline or booked'}" if away else ""
+            if self.site is not None:
+                bound = bound or self.site.explain_shortage(seats.feature, count)
             return build_feature_denial(
                 409,
                 code,
@@ -265,6 +273,8 @@ class ResponseBuilder:
 
     def unknown_feature_error(self, feature: str, state: PoolState) -> Problem:
         """Build the error for a request that names a feature that the pool does not have."""
+        if self.site is not None and (denial := self.site.explain_missing_feature(feature)):
+            return denial
         names = state.table.features.keys() | self._licenses.terms.prices.keys()
         known = ", ".join(sorted(names)[:20]) or "none: no license is installed"
         detail = f"no feature {feature!r} in this pool; it has {known}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from base64 import urlsafe_b64decode
 from binascii import b2a_base64
 from contextlib import suppress
 from hashlib import sha256
@@ -10,7 +11,8 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
-from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_seed_keypair
+from nacl.bindings import crypto_sign, crypto_sign_BYTES, crypto_sign_open, crypto_sign_seed_keypair
+from nacl.exceptions import CryptoError
 
 _INFO = b"licraft pool key"
 _SEED_BYTES = 32
@@ -64,6 +66,18 @@ class PoolKey:
     def sign(self, message: bytes) -> str:
         """Sign a message, and return the signature in base64url."""
         return _encode_base64url(crypto_sign(message, self._key)[:crypto_sign_BYTES])
+
+
+def is_signed_by(public_key: str, message: bytes, signature: str) -> bool:
+    """Return whether `signature` is what `PoolKey.sign` returns for a message under that key."""
+    try:
+        key, signed = (urlsafe_b64decode(text + "==") for text in (public_key, signature))
+        if (len(key), len(signed)) != (_SEED_BYTES, crypto_sign_BYTES):
+            return False
+        crypto_sign_open(signed + message, key)
+    except (ValueError, CryptoError):
+        return False
+    return True
 
 
 def _encode_base64url(data: bytes) -> str:

@@ -21,6 +21,7 @@ import msgspec
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.prices import Product
 from licraft.core.rules.membership import MAX_SERVERS
+from licraft.core.sites import SITE_ID_PREFIX
 from licraft.schema.audit import AuditChange
 from licraft.schema.checkouts import ClientInfo, FeatureCount
 from licraft.schema.events import EventKind, PoolEvent, SeatChange
@@ -193,6 +194,8 @@ class EventStream:
             if not isinstance(noted, _BacklogEntry):
                 noted = _BacklogEntry(EventKind.GRANTED, noted.granted_at_s, noted, 0.0)
             checkout = noted.checkout
+            if checkout.id.startswith(SITE_ID_PREFIX):
+                continue  # It gathers seats for a site, which reports their use itself.
             about = (
                 checkout.feature,
                 checkout.units,

@@ -17,7 +17,7 @@ _MAX_GROUP_ALERTS = 10
 def ldap_alerts(state: PoolState) -> Iterator[Concern]:
     """Yield an alert if the directory cannot be read, and one for each group that is held back."""
     ldap = state.ldap
-    if not state.policy.ldap_groups:
+    if not state.policy.ldap_groups or state.uplink is not None:
         return
     error = ldap.error
     if not error and state.median_wall_clock_s > ldap.synced_s + 2 * ldap.interval_s + _GRACE_S:

@@ -48,6 +48,8 @@ class CodeFilter(Struct, frozen=True, gc=False):
     """For an offline checkout: the duration that the code must allow."""
     succeeds: str = ""
     """For an application that is already running: the key of the terms that it has now."""
+    terms: str = ""
+    """For seats that a site is about to lease: the key of the only terms that will do."""
 
 
 def filter_for_request(request: CheckoutRequest | CheckoutsRequest) -> CodeFilter:
@@ -134,6 +136,7 @@ class CodeSelector:
             return self.select(feature, structs.replace(wanted, vendors=None))
         needs_claim = feature in terms.different_options
         needs_claim |= provable is not None and provable.needs_counting
+        needs_claim |= bool(wanted.terms) and len(licensed) > 1
         # Offline seats have no token, so only a claim can record their terms.
         needs_claim |= bool(wanted.offline_s) and (provable is not None or feature in terms.modes)
         if not groups or self._replicated.state.version < COUNTING_MIN_VERSION:
@@ -156,6 +159,7 @@ class CodeSelector:
             if covers_version(group.code.version, wanted.version)
             and has_options(group.code.program_options, wanted.options)
             and group.max_offline_s >= wanted.offline_s
+            and wanted.terms in ("", group.key)
         )
         if wanted.offline_s:
             # Prefer the codes that do not expire while the machine is away.

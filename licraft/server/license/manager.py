@@ -29,7 +29,7 @@ from licraft.core.license import (
 from licraft.core.state import PoolState
 from licraft.errors import LicenseError, NotExecuted, ProposalError, TextError
 from licraft.licensing.codes import LIMITS_SINCE, describe_code, read_code
-from licraft.licensing.keys import VendorPublicKey
+from licraft.licensing.keys import VendorPublicKey, public_key_from_hex
 from licraft.licensing.license_file import (
     explain_refused_seat_setting,
     parse_license_file,
@@ -94,6 +94,10 @@ class LicenseManager:
         self._replicated = context.replicated
         self._proposer = context.proposer
         self._keys: Sequence[VendorPublicKey] = context.config.vendor_keys
+        self._own_keys: Sequence[VendorPublicKey] = self._keys
+        self._parent_keys: tuple[str, ...] = ()
+        """At a site: the vendor keys that the parent trusts, which `_keys` then includes."""
+        self._verified_catalog = ""
         self._copy_path = context.config.data_dir / "license.yaml"
         self._configured_path = context.config.license_file
         self.expiry = ExpiryMonitor(context)
@@ -145,7 +149,13 @@ class LicenseManager:
         if self.state.license.sequence:
             self.expiry.refresh()
             self.terms = LicensedTerms(self.state)
-            self._schedule_local_copy_sync()
+            uplink = self.state.uplink
+            if uplink is None:
+                self._schedule_local_copy_sync()
+            elif uplink.catalog.digest != self._verified_catalog:  # Not only the counts differ.
+                self._verified_catalog = uplink.catalog.digest
+                self._parent_keys = uplink.catalog.vendor_keys
+                self.use_vendor_keys(self._own_keys)
         if self.conflict and self.conflict.pool_sequence < self.state.license.sequence:
             self.conflict = None
             # The new file may be another vendor's, and leave the conflict unresolved.
@@ -169,12 +179,14 @@ class LicenseManager:
 
         If this server does not hold a valid lease, the file is read once it does.
         """
-        self.use_vendor_keys(self._keys if keys is None else keys)
+        self.use_vendor_keys(self._own_keys if keys is None else keys)
         self._is_reconcile_due = True
 
     def use_vendor_keys(self, keys: Sequence[VendorPublicKey]) -> None:
         """Replace the trusted vendor keys, and verify the installed license codes again."""
-        self._keys = keys
+        self._keys = self._own_keys = keys
+        if self._parent_keys:
+            self._keys = tuple(dict.fromkeys([*keys, *map(public_key_from_hex, self._parent_keys)]))
         if self.state.license.sequence:
             self._schedule_local_copy_sync()
 
@@ -198,6 +210,7 @@ class LicenseManager:
 
         Nothing changes if the file already contains the code. Raise the same errors as `install`.
         """
+        self._reject_if_site()
         code = replace(
             self._parse_and_validate_license_code(text),
             distribution=distribution,
@@ -215,6 +228,7 @@ class LicenseManager:
 
         Raise `LicenseError` if the installation would be rejected.
         """
+        self._reject_if_site()
         state = self.state
         if text.lstrip().startswith(f"{PREFIX}."):
             what, make = "code", partial(self._merge_codes_text, state.license, text)
@@ -228,6 +242,13 @@ class LicenseManager:
         return await asyncio.to_thread(
             preview_license_change, state, new, seats_in_use(state), what
         )
+
+    def _reject_if_site(self) -> None:
+        if (uplink := self.state.uplink) is not None:
+            raise LicenseError(
+                f"this pool is the site {uplink.connection.site}, which leases its seats: install "
+                f"the license in the parent pool {uplink.connection.parent}"
+            )
 
     def _merge_file_text(self, installed: LicenseFile, text: str, alone: bool) -> LicenseFile:
         """Parse a vendor's license file, and return the pool's file with it merged in."""
@@ -260,6 +281,7 @@ class LicenseManager:
 
         The commit is a compare-and-set, and is retried if the pool's file changed in the meantime.
         """
+        self._reject_if_site()
         async with self._install_lock:
             for _ in range(_MAX_INSTALL_ATTEMPTS):
                 installed = self.state.license
@@ -475,7 +497,8 @@ class LicenseManager:
                 self._is_copy_stale = False
                 installed = self.state.license
                 try:
-                    await asyncio.to_thread(write_with_backup, self._copy_path, installed.text)
+                    if self.state.uplink is None:  # A site's license has no text.
+                        await asyncio.to_thread(write_with_backup, self._copy_path, installed.text)
                     self._alerts.pop("copy", None)
                 except OSError as error:
                     why = error.strerror or str(error)

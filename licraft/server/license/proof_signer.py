@@ -91,9 +91,12 @@ class ProofSigner:
 
     def sign_proof(self, nonce: str, seats: Sequence[ProvedSeats]) -> Proof:
         """Sign a license proof for `seats`, in the newest format that the client reads."""
-        key, server = self.key, self._server
-        text = encode_signed_message(proof_version(nonce), nonce, server, key.public, seats)
-        return Proof(key.public, server, key.sign(text))
+        key, server, uplink = self.key, self._server, self._context.replicated.state.uplink
+        licensed = key.public if uplink is None else uplink.connection.parent_key
+        text = encode_signed_message(proof_version(nonce), nonce, server, licensed, seats)
+        if uplink is None:
+            return Proof(licensed, server, key.sign(text))
+        return Proof(licensed, server, key.sign(text), site=uplink.delegation)
 
     @property
     def key(self) -> PoolKey:
@@ -146,7 +149,8 @@ class ProofSigner:
         units = self.provable_seats(code.price.paid_with if code.price else "", vendors)
         # A client sees only the price code, so it would not notice a wrong guess for the units.
         is_same_vendor = bool(vendors) or vendor_of(code, self._vendor_keys()) in units.signers
-        return units.seats > 0 and is_same_vendor
+        is_leasable = self._context.state.uplink is not None and bool(units.groups)
+        return (units.seats > 0 or is_leasable) and is_same_vendor
 
     def _cache_dependencies(self) -> tuple[object, ...]:
         """Return the values that invalidate the cached results when they change."""
@@ -163,7 +167,7 @@ class ProofSigner:
     def _find_partly_provable_features(self) -> list[PartlyProvableFeature]:
         """Return the features of which a client that requires a proof can get only some seats."""
         state = self._context.state
-        if state.version < _COUNTING_MIN_VERSION:
+        if state.version < _COUNTING_MIN_VERSION or state.uplink is not None:
             return []
         by_feature: dict[str, list[LicenseCode]] = {}
         for code in _valid_license_codes(
@@ -215,6 +219,8 @@ class ProofSigner:
         terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
         signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
         needs_counting = terms_differ or bool(seats and other_seats)
+        # A site can lease the other seats at any moment, and would then have no counts.
+        needs_counting |= state.uplink is not None and 0 < len(proving) < len(valid)
         named_users = sum(code.named_users for code in proving)
         return ProvableSeats(groups, seats, other_seats, needs_counting, signers, named_users)
 

@@ -1,0 +1,148 @@
+"""Routes that manage sites, and those that a site's leader calls at its parent."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from licraft.api.access import AccessLevel
+from licraft.api.route_declaration import Parameter, Route, RouteWithBody
+from licraft.api.routes.common import NOT_COMMITTED, UNAVAILABLE
+from licraft.core.command_outcomes import DenialCode
+from licraft.schema.sites import (
+    SiteChange,
+    SiteFile,
+    SiteMessage,
+    SiteName,
+    SiteReply,
+    SiteSettings,
+    SiteWriteOff,
+)
+
+SITE = Parameter("name", "path", SiteName, "The site's name", "lyon")
+_REFUSED = {409: (DenialCode.INVALID_REQUEST,), **NOT_COMMITTED}
+_UNKNOWN_OR_REFUSED = {404: (DenialCode.NOT_FOUND,), **_REFUSED}
+SITE_PROBLEMS = {
+    403: (DenialCode.NOT_AUTHORIZED,),
+    409: (DenialCode.STALE_SEQUENCE, DenialCode.SUPERSEDED),
+    **UNAVAILABLE,
+}
+
+ROUTES: tuple[Route, ...] = (
+    RouteWithBody(
+        name="add_site",
+        method="POST",
+        path="/v1/sites/{name}",
+        access=AccessLevel.ADMIN,
+        summary="Add a site, and return its credential",
+        handler=lambda server, body, parameters: server.admin.sites.add(parameters["name"], body),
+        request=SiteSettings,
+        responses={201: SiteFile},
+        problems=_REFUSED,
+        parameters=(SITE,),
+    ),
+    RouteWithBody(
+        name="set_site_limits",
+        method="PUT",
+        path="/v1/sites/{name}/limits",
+        access=AccessLevel.ADMIN,
+        summary="Change a site's floors, caps and lease times",
+        handler=lambda server, body, parameters: server.admin.sites.set_limits(
+            parameters["name"], body
+        ),
+        request=SiteSettings,
+        responses={200: SiteChange},
+        problems=_UNKNOWN_OR_REFUSED,
+        parameters=(SITE,),
+    ),
+    Route(
+        name="revoke_site",
+        method="DELETE",
+        path="/v1/sites/{name}/credential",
+        access=AccessLevel.ADMIN,
+        summary="Revoke a site's credential",
+        handler=lambda server, _, parameters: server.admin.sites.revoke(parameters["name"]),
+        responses={200: SiteChange},
+        problems=_UNKNOWN_OR_REFUSED,
+        parameters=(SITE,),
+    ),
+    RouteWithBody(
+        name="write_off_site",
+        method="POST",
+        path="/v1/sites/{name}/write-off",
+        access=AccessLevel.ADMIN,
+        summary="Free the seats of a lost site, which could use them until its lease ends",
+        handler=lambda server, body, parameters: server.admin.sites.write_off(
+            parameters["name"], body
+        ),
+        request=SiteWriteOff,
+        responses={200: SiteChange},
+        problems=_UNKNOWN_OR_REFUSED,
+        parameters=(SITE,),
+    ),
+    Route(
+        name="remove_site",
+        method="DELETE",
+        path="/v1/sites/{name}",
+        access=AccessLevel.ADMIN,
+        summary="Remove a site that holds no seats",
+        handler=lambda server, _, parameters: server.admin.sites.remove(parameters["name"]),
+        responses={200: SiteChange},
+        problems=_UNKNOWN_OR_REFUSED,
+        parameters=(SITE,),
+    ),
+    RouteWithBody(
+        name="join_parent",
+        method="PUT",
+        path="/v1/parent",
+        access=AccessLevel.ADMIN,
+        summary="Make this pool a site of a parent pool",
+        handler=lambda server, body, _: server.admin.sites.join(body),
+        request=SiteFile,
+        responses={200: SiteChange},
+        problems=_REFUSED,
+    ),
+    RouteWithBody(
+        name="site_lease",
+        method="POST",
+        path="/v1/site/lease",
+        access=AccessLevel.OPEN,
+        summary="Renew a site's lease. Only sites call this",
+        handler=lambda server, body, _: server.sites.serve_lease(body),
+        request=SiteMessage,
+        responses={200: SiteReply},
+        problems=SITE_PROBLEMS,
+    ),
+    RouteWithBody(
+        name="site_watch",
+        method="POST",
+        path="/v1/site/watch",
+        access=AccessLevel.OPEN,
+        summary="Wait for news for a site. Only sites call this",
+        handler=lambda server, body, _: server.sites.serve_watch(body),
+        request=SiteMessage,
+        responses={200: SiteReply},
+        problems=SITE_PROBLEMS,
+    ),
+)
+
+_KEY, _SIGNATURE = "k" * 43, "s" * 86
+EXAMPLES: dict[str, Any] = {
+    "SiteSettings": {"defaults": {"lease": 259200}, "features": {"cad": {"floor": 5, "cap": 50}}},
+    "SiteFile": {
+        "site": "lyon",
+        "parent": "acme",
+        "parent_key": _KEY,
+        "credential": "5e" * 32,
+        "urls": ["https://alpha:7700"],
+    },
+    "SiteWriteOff": {"earlier": False},
+    "SiteChange": {"site": "lyon", "index": 812, "freed": 0},
+    "SiteMessage": {
+        "site": "lyon",
+        "key": _KEY,
+        "certificate": _SIGNATURE,
+        "body": "{}",
+        "signature": _SIGNATURE,
+    },
+    "SiteReply": {"body": "{}", "signature": _SIGNATURE},
+}

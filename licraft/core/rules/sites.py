@@ -1,0 +1,430 @@
+"""A parent pool's rules for its sites and their leases (see `core.sites`)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from math import ceil
+
+from licraft.core.client_identity import ClientIdentity
+from licraft.core.command_outcomes import (
+    DONE,
+    NO_EFFECT,
+    CommandEffect,
+    CommandOutcome,
+    DenialCode,
+    refused_outcome,
+)
+from licraft.core.events import AllocationsChanged, Event, SiteChanged
+from licraft.core.license_terms import parse_terms
+from licraft.core.pool_held_seats import HoldPurpose, PoolHeldSeats
+from licraft.core.quota import QuotaClaim, unreserved_counter
+from licraft.core.rules import licenses, seat_borrowing
+from licraft.core.rules.pool_held_seats import (
+    CLOCK_MARGIN_S,
+    move_checkout_to_pool,
+    would_exceed_pool_held_limits,
+)
+from licraft.core.rules.registry import rule_for
+from licraft.core.seat_distribution import MAX_SEATS
+from licraft.core.site_commands import (
+    AddSite,
+    AddSiteSeats,
+    EndSiteLease,
+    FreeNewSiteSeats,
+    NoteDemand,
+    RemoveSite,
+    RenewSite,
+    RevokeSite,
+    SetSiteLimits,
+    WriteOffSite,
+)
+from licraft.core.sites import (
+    MAX_LEASE_S,
+    MAX_SITES,
+    MIN_LEASE_S,
+    Site,
+    SiteLease,
+    SiteLimits,
+    site_lease_id,
+)
+from licraft.core.state import PoolState
+
+_MAX_PAST_INSTANCES = 100
+_PICKUP_S = 60
+"""How long seats that a site was never told about are kept for its next request."""
+
+
+@rule_for(NoteDemand)
+def note_demand(state: PoolState, command: NoteDemand, events: list[Event]) -> CommandOutcome:
+    """Record which seats the requests at a server are waiting for."""
+    server = state.servers.get(command.server)
+    if server is None:
+        return NO_EFFECT
+    server.demand = command.demand
+    events.append(SiteChanged(""))
+    return DONE
+
+
+# Administration
+
+
+@rule_for(AddSite)
+def add_site(state: PoolState, command: AddSite, events: list[Event]) -> CommandOutcome:
+    """Add a site. A site cannot have sites of its own."""
+    known = state.sites.get(command.site)
+    if known is not None and known.credential == command.credential:
+        return DONE
+    is_taken = known is not None and bool(known.credential)
+    is_valid = command.credential and "@" not in command.site and are_valid_limits(command.limits)
+    if state.uplink is not None or is_taken or not is_valid:
+        return refused_outcome(DenialCode.INVALID_REQUEST)
+    if known is None and len(state.sites) >= MAX_SITES:
+        return refused_outcome(DenialCode.LIMIT_REACHED)
+    site = state.sites.setdefault(command.site, Site(""))
+    site.credential = command.credential
+    site.limits |= command.limits
+    events.append(SiteChanged(command.site))
+    return DONE
+
+
+@rule_for(SetSiteLimits)
+def set_site_limits(
+    state: PoolState, command: SetSiteLimits, events: list[Event]
+) -> CommandOutcome:
+    """Change a site's limits. They take effect with its next request."""
+    site = state.sites.get(command.site)
+    if site is None:
+        return refused_outcome(DenialCode.NOT_FOUND)
+    if not are_valid_limits(command.limits):
+        return refused_outcome(DenialCode.INVALID_REQUEST)
+    merged = site.limits | command.limits
+    site.limits = {name: limits for name, limits in merged.items() if limits != SiteLimits()}
+    events.append(SiteChanged(command.site))
+    return DONE
+
+
+def are_valid_limits(limits: dict[str, SiteLimits]) -> bool:
+    """Return whether an administrator could have set these limits."""
+    return all(
+        0 <= (each.floor or 0) <= (MAX_SEATS if each.cap is None else each.cap) <= MAX_SEATS
+        and (each.lease_s is None or MIN_LEASE_S <= each.lease_s <= MAX_LEASE_S)
+        for each in limits.values()
+    )
+
+
+@rule_for(RevokeSite)
+def revoke_site(state: PoolState, command: RevokeSite, events: list[Event]) -> CommandOutcome:
+    """Stop answering a site."""
+    site = state.sites.get(command.site)
+    if site is None:
+        return refused_outcome(DenialCode.NOT_FOUND)
+    site.credential = ""
+    events.append(SiteChanged(command.site))
+    return DONE
+
+
+@rule_for(WriteOffSite)
+def write_off_site(state: PoolState, command: WriteOffSite, events: list[Event]) -> CommandOutcome:
+    """Free seats that a site could still use, unless their vendor forbids that."""
+    site = state.sites.get(command.site)
+    if site is None:
+        return refused_outcome(DenialCode.NOT_FOUND)
+    lost = {
+        id: lease
+        for id, lease in site.leases.items()
+        if not (command.earlier and lease.instance == site.instance)
+    }
+    is_withheld = site.restored_limits is not None and (site.serial > 0 or not command.earlier)
+    if any(parse_terms(lease.seat_class.terms).no_write_off for lease in lost.values()) or (
+        is_withheld and any(code.no_write_off for code in state.license.codes)
+    ):
+        return refused_outcome(DenialCode.NOT_LICENSED)
+    held = [state.kept[id] for id in lost if id in state.kept]
+    count, now_s = sum(kept.count for kept in held), state.median_wall_clock_s
+    if count:
+        is_recent = site.written_off_until_at_s > now_s
+        site.written_off = count + (site.written_off if is_recent else 0)
+        site.written_off_until_at_s = max(site.written_off_until_at_s, *(k.until_s for k in held))
+    _replace_leases(state, command.site, dict.fromkeys(lost), events)
+    if is_withheld:
+        _stop_withholding(state, site, events)
+    return CommandOutcome(CommandEffect.DONE, count)
+
+
+@rule_for(RemoveSite)
+def remove_site(state: PoolState, command: RemoveSite, events: list[Event]) -> CommandOutcome:
+    """Forget a site that holds no seats."""
+    site = state.sites.get(command.site)
+    if site is None:
+        return refused_outcome(DenialCode.NOT_FOUND)
+    if site.leases or site.restored_limits is not None:
+        return refused_outcome(DenialCode.INVALID_REQUEST)
+    del state.sites[command.site]
+    events.append(SiteChanged(command.site))
+    return DONE
+
+
+# Leases
+
+
+@rule_for(AddSiteSeats)
+def add_site_seats(state: PoolState, command: AddSiteSeats, events: list[Event]) -> CommandOutcome:
+    """Move a checkout's seats from a server to a site. The site may not use them yet."""
+    site, server = state.sites.get(command.site), state.servers.get(command.server)
+    seats = state.table.features.get(command.seat_class.feature)
+    if site is None or server is None or seats is None or command.instance in site.past_instances:
+        return NO_EFFECT
+    id = site_lease_id(command.site, command.instance, command.seat_class.id)
+    lease = site.leases.get(id) or SiteLease(
+        command.instance, command.seat_class, _PICKUP_S, state.index
+    )
+    has_seats = 1 <= command.count <= seats.allocations.get(server.name, 0)
+    if not has_seats or not _may_store(state, id, lease) or lease.seat_class != command.seat_class:
+        return NO_EFFECT
+    if command.id in state.kept or state.rights.is_member_at(command.id, server.name):
+        return NO_EFFECT
+    if would_exceed_pool_held_limits(state, server, 1):
+        return refused_outcome(DenialCode.OVERLOADED)
+    state.rights.remove_server_from_claim(command.id, server.name)
+    holder = _holder(command.site)
+    move_checkout_to_pool(state, seats, server, command.id, command.count, holder, None, events)
+    count = command.count + (state.kept[id].count if id in state.kept else 0)
+    _store_lease(state, command.site, id, lease, count)
+    site.has_new_seats = True
+    events.append(SiteChanged(command.site))
+    return DONE
+
+
+@rule_for(RenewSite)
+def renew_site(state: PoolState, command: RenewSite, events: list[Event]) -> CommandOutcome:
+    """Renew the seats that a site still needs, and free the others."""
+    site = state.sites.get(command.site)
+    if site is None or not site.credential or site.credential != command.credential:
+        return refused_outcome(DenialCode.NOT_AUTHORIZED)
+    if not is_newer_request(site, command.instance, command.serial):
+        return refused_outcome(DenialCode.STALE_SEQUENCE)
+    changes: dict[str, tuple[SiteLease, int] | None] = {
+        id: None for id, lease in site.leases.items() if lease.instance == command.instance
+    }
+    for row in command.seats:
+        lease = SiteLease(
+            command.instance,
+            row.seat_class,
+            row.length_s,
+            state.index,
+            row.kept,
+            row.offered,
+            row.in_use,
+        )
+        changes[site_lease_id(command.site, command.instance, row.seat_class.id)] = lease, row.kept
+    if command.base != site.serial or not _may_renew(state, site, changes):
+        return NO_EFFECT
+    is_same_instance = site.instance in ("", command.instance)
+    if not is_same_instance:
+        site.past_instances = (*site.past_instances, site.instance)[-_MAX_PAST_INSTANCES:]
+    site.instance, site.serial, site.has_new_seats = command.instance, command.serial, False
+    site.contact_at_s, site.renew_s = state.median_wall_clock_s, command.renew_s
+    _replace_leases(state, command.site, changes, events)
+    # The backup's instance may have leased more, and cannot report that anymore.
+    if site.restored_limits is not None and is_same_instance and not command.base:
+        _stop_withholding(state, site, events)
+    return DONE
+
+
+def is_newer_request(site: Site, instance: str, serial: int) -> bool:
+    """Return whether a request was sent after all requests that the parent has answered."""
+    if instance == site.instance:
+        return serial > site.serial
+    return serial > 0 and bool(instance) and instance not in site.past_instances
+
+
+def _may_renew(
+    state: PoolState, site: Site, changes: dict[str, tuple[SiteLease, int] | None]
+) -> bool:
+    """Return whether the parent keeps all these seats for the site, or must believe the site."""
+    rows = {id: change for id, change in changes.items() if change is not None}
+    if state.is_restore_pending or not all(
+        0 < count <= MAX_SEATS
+        and 0 <= lease.length_s <= MAX_LEASE_S
+        and _may_store(state, id, lease)
+        for id, (lease, count) in rows.items()
+    ):
+        return False
+    added = _count_added_seats(state, changes)
+    return site.restored_limits is not None or all(count <= 0 for count in added.values())
+
+
+def _may_store(state: PoolState, id: str, lease: SiteLease) -> bool:
+    kept, feature = state.kept.get(id), lease.seat_class.feature
+    is_own = kept is None or (kept.purpose is HoldPurpose.SITE and kept.feature == feature)
+    return is_own and "@" not in id and feature in state.table.features
+
+
+@rule_for(EndSiteLease)
+def end_site_lease(state: PoolState, command: EndSiteLease, events: list[Event]) -> CommandOutcome:
+    """Free seats whose lease has ended. The leader has waited for that (`server.sites.expiry`)."""
+    site = state.sites.get(command.site)
+    if site is None:
+        return NO_EFFECT
+    if command.id in site.leases and site.leases[command.id].index == command.index:
+        _replace_leases(state, command.site, {command.id: None}, events)
+    elif not command.id and site.restored_limits is not None:
+        if site.restored_index != command.index:
+            return NO_EFFECT
+        _stop_withholding(state, site, events)
+    else:
+        return NO_EFFECT
+    return DONE
+
+
+@rule_for(FreeNewSiteSeats)
+def free_new_site_seats(
+    state: PoolState, command: FreeNewSiteSeats, events: list[Event]
+) -> CommandOutcome:
+    """Free the seats that no answer has mentioned, so that the site cannot be using them."""
+    site = state.sites.get(command.site)
+    if site is None:
+        return NO_EFFECT
+    changes = {
+        id: (lease, lease.promised) if lease.promised > 0 else None
+        for id, lease in site.leases.items()
+        if id in state.kept and state.kept[id].count > lease.promised
+    }
+    site.has_new_seats = False
+    _replace_leases(state, command.site, changes, events)
+    return DONE
+
+
+def _count_added_seats(
+    state: PoolState, changes: dict[str, tuple[SiteLease, int] | None]
+) -> Counter[str]:
+    added = Counter[str]()
+    for id, change in changes.items():
+        if (kept := state.kept.get(id)) is not None:
+            added[kept.feature] -= kept.count
+        if change is not None:
+            added[change[0].seat_class.feature] += change[1]
+    return added
+
+
+def _replace_leases(
+    state: PoolState,
+    name: str,
+    changes: dict[str, tuple[SiteLease, int] | None],
+    events: list[Event],
+) -> None:
+    """Give leases new terms and counts, or end them (None), and update the allocation table."""
+    added, site = _count_added_seats(state, changes), state.sites[name]
+    for id, change in changes.items():
+        if change is not None:
+            _store_lease(state, name, id, *change)
+            continue
+        del site.leases[id]
+        state.kept.pop(id, None)
+        state.rights.remove_claim(id)
+    for feature, count in added.items():
+        if not count or (seats := state.table.features.get(feature)) is None:
+            continue
+        if count < 0:
+            seats.move_from_pool_held(-count, "")
+        else:  # They were withheld after a restore.
+            seats.commuters, seats.deployed = seats.commuters + count, seats.deployed + count
+        seats.retire_excess_seats(state.reclaimable_servers())
+        events.append(AllocationsChanged(feature))
+        seat_borrowing.distribute_available_seats(state, seats, events)
+    events.append(SiteChanged(name))
+
+
+def _store_lease(state: PoolState, name: str, id: str, lease: SiteLease, count: int) -> None:
+    """Record leased seats as pool-held, and count them toward the quotas of their class."""
+    state.sites[name].leases[id] = lease
+    feature, terms = lease.seat_class.feature, lease.seat_class.terms
+    kept = state.kept.get(id)
+    if kept is None or lease.index == state.index:
+        until_s = state.median_wall_clock_s + lease.length_s
+        free_s = _free_time_s(state, lease.length_s)
+        kept = PoolHeldSeats(HoldPurpose.SITE, feature, 0, _holder(name), until_s, free_s, name)
+    kept.count, state.kept[id] = count, kept
+    is_bound, seats = lease.seat_class.is_bound, ((terms, count),)
+    state.rights.remove_claim(id)
+    state.rights.add_claim(
+        id,
+        QuotaClaim(
+            ("",),
+            feature,
+            count,
+            (unreserved_counter(feature),),
+            parse_terms(terms).version,
+            is_bound,
+            seats,
+            seats if is_bound else (),
+        ),
+    )
+
+
+def _holder(name: str) -> ClientIdentity:
+    return ClientIdentity("", f"site {name}", "", 0, "")
+
+
+def _free_time_s(state: PoolState, length_s: int) -> int:
+    """Return when, on the pool clock, a lease that is given now has surely ended at the site."""
+    return state.time_s + ceil(length_s * (1 + state.drift)) + CLOCK_MARGIN_S
+
+
+def count_leases_as_unreserved(state: PoolState) -> None:
+    """Count leased seats toward the policy's quotas again, after those were reset."""
+    for site in state.sites.values():
+        for id in site.leases:
+            if (claim := state.rights.held.get(id)) is not None:
+                state.rights.add_claim(
+                    id, replace(claim, keys=(unreserved_counter(claim.feature),))
+                )
+
+
+def postpone_lease_ends(state: PoolState, jump_s: int) -> None:
+    """Discount a jump of the pool clock, which need not stand for any time that has passed."""
+    for site in state.sites.values():
+        site.restored_free_s += jump_s if site.restored_limits is not None else 0
+        for id in site.leases.keys() & state.kept.keys():
+            state.kept[id].free_s += jump_s
+
+
+# Restores
+
+
+def restore_sites(state: PoolState, saved: dict[str, Site]) -> None:
+    """Add the sites of a backup, whose leases the lost pool may have enlarged and renewed."""
+    for name, backup in saved.items():
+        site = state.sites[name] = replace(
+            backup, limits=dict(backup.limits), leases={}, serial=0, has_new_seats=False
+        )
+        if site.restored_limits is None and site.credential:
+            site.restored_limits = dict(site.limits)
+        length_s = replace(site, leases=backup.leases).longest_restored_lease_s
+        site.restored_index, site.restored_free_s = state.index, _free_time_s(state, length_s)
+        for id, lease in backup.leases.items():
+            if id in state.kept and _may_store(state, id, lease):
+                count = state.kept[id].count
+                renewed = replace(lease, length_s=length_s, index=state.index, promised=count)
+                _store_lease(state, name, id, renewed, count)
+
+
+def are_valid_sites(sites: dict[str, Site]) -> bool:
+    """Return whether the sites in a backup could have come from a real pool."""
+    return len(sites) <= MAX_SITES and all(
+        are_valid_limits(site.limits)
+        and are_valid_limits(site.restored_limits or {})
+        and all(
+            0 <= lease.length_s <= MAX_LEASE_S
+            and id == site_lease_id(name, lease.instance, lease.seat_class.id)
+            for id, lease in site.leases.items()
+        )
+        for name, site in sites.items()
+    )
+
+
+def _stop_withholding(state: PoolState, site: Site, events: list[Event]) -> None:
+    site.restored_limits = None
+    if state.license.sequence:
+        licenses.sync_seats_with_license(state, events)

@@ -1,0 +1,122 @@
+"""A site's rules for the seats that it leases from its parent (see `core.uplink`)."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from licraft.core.command_outcomes import (
+    DONE,
+    NO_EFFECT,
+    CommandOutcome,
+    DenialCode,
+    refused_outcome,
+)
+from licraft.core.events import Event, PolicyChanged, SiteChanged
+from licraft.core.ldap_groups import LdapState
+from licraft.core.license import UNCOUNTED_SEATS, LicenseCode, LicenseFile
+from licraft.core.rules import licenses
+from licraft.core.rules.registry import rule_for
+from licraft.core.site_commands import (
+    AcceptLease,
+    AdoptPolicy,
+    BeginExchange,
+    JoinParent,
+    ShrinkLease,
+)
+from licraft.core.state import PoolState
+from licraft.core.uplink import Uplink
+
+
+@rule_for(JoinParent)
+def join_parent(state: PoolState, command: JoinParent, events: list[Event]) -> CommandOutcome:
+    """Make an empty pool a site. Once it has had a lease, it cannot become another site."""
+    new, uplink = command.connection, state.uplink
+    if uplink is None:
+        if not state.is_formed or state.license.sequence or state.policy.number or state.sites:
+            return refused_outcome(DenialCode.INVALID_REQUEST)
+        uplink = state.uplink = Uplink(new)
+    old = uplink.connection
+    if uplink.accepted and (old.site, old.parent_key) != (new.site, new.parent_key):
+        return refused_outcome(DenialCode.INVALID_REQUEST)
+    # An answer to an earlier request might come from the previous parent.
+    uplink.connection, uplink.serial, uplink.error = new, uplink.serial + 1, ""
+    events.append(SiteChanged(new.site))
+    return DONE
+
+
+@rule_for(ShrinkLease)
+def shrink_lease(state: PoolState, command: ShrinkLease, events: list[Event]) -> CommandOutcome:
+    """Take seats out of service, as a smaller license does. Nobody loses a seat."""
+    uplink = state.uplink
+    if uplink is None or not uplink.accepted:
+        return NO_EFFECT
+    for feature, wanted in command.seats.items():
+        if (lease := uplink.leases.get(feature)) is not None:
+            seats = {id: max(0, min(n, wanted.get(id, n))) for id, n in lease.seats.items()}
+            uplink.leases[feature] = replace(lease, seats=seats)
+    _install_leased_seats(state, uplink, None, events)
+    return DONE
+
+
+@rule_for(BeginExchange)
+def begin_exchange(state: PoolState, command: BeginExchange, events: list[Event]) -> CommandOutcome:
+    """Take a new serial number, after which no answer to an earlier request is accepted."""
+    uplink = state.uplink
+    if uplink is None or command.serial != uplink.serial + 1:
+        return NO_EFFECT
+    uplink.serial, uplink.error = command.serial, command.error
+    return DONE
+
+
+@rule_for(AdoptPolicy)
+def adopt_policy(state: PoolState, command: AdoptPolicy, events: list[Event]) -> CommandOutcome:
+    """Install the parent's policy and LDAP groups, and recount the checkouts under them."""
+    if state.uplink is None or not is_awaited(state.uplink, command.serial):
+        return NO_EFFECT
+    state.policy = command.policy
+    state.ldap = LdapState(dict(command.groups), state.index, state.median_wall_clock_s)
+    counted = command.policy.number if command.has_quotas else 0
+    state.rights = state.rights.copy_for_new_policy(counted, state.index)
+    events.append(PolicyChanged(command.policy.number))
+    return DONE
+
+
+@rule_for(AcceptLease)
+def accept_lease(state: PoolState, command: AcceptLease, events: list[Event]) -> CommandOutcome:
+    """Put the answer to the latest request into effect."""
+    uplink, new = state.uplink, command.catalog
+    if uplink is None or state.restore_parts or not is_awaited(uplink, command.serial):
+        return NO_EFFECT
+    counts = (count for lease in command.leases.values() for count in lease.seats.values())
+    if not all(0 <= count <= UNCOUNTED_SEATS for count in counts) or (
+        new is not None and len(new.codes) != len(new.catalog.entries)
+    ):
+        return refused_outcome(DenialCode.INVALID_REQUEST)
+    uplink.accepted, uplink.accepted_at_s = command.serial, state.median_wall_clock_s
+    uplink.leases, uplink.length_s, uplink.error = dict(command.leases), command.length_s, ""
+    uplink.delegation, uplink.scarce = command.delegation, command.scarce
+    if new is not None:
+        uplink.catalog = new.catalog
+    _install_leased_seats(state, uplink, None if new is None else new.codes, events)
+    events.append(SiteChanged(uplink.connection.site))
+    return DONE
+
+
+def is_awaited(uplink: Uplink, serial: int) -> bool:
+    """Return whether `serial` is that of the latest request, which has no answer yet."""
+    return uplink.accepted < serial == uplink.serial
+
+
+def _install_leased_seats(
+    state: PoolState, uplink: Uplink, new: tuple[LicenseCode, ...] | None, events: list[Event]
+) -> None:
+    """Make the site's license grant the leased seats, under the `new` codes if there are any."""
+    counted, codes = [], state.license.codes if new is None else new
+    for entry, code in zip(uplink.catalog.entries, codes, strict=False):
+        lease = uplink.leases.get(code.feature)
+        count = lease.seats.get(entry.id, 0) if lease is not None else 0
+        is_current = code.count == count or code.is_uncounted
+        counted.append(code if is_current else replace(code, count=count))
+    if new is not None or tuple(counted) != codes or not state.license.sequence:
+        state.license = LicenseFile(None, state.license.sequence + 1, "", tuple(counted))
+        licenses.sync_seats_with_license(state, events, new_file=True)

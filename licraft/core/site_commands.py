@@ -1,0 +1,202 @@
+"""The Raft log commands of parent pools and of sites. The rules of `commands` apply."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+from licraft.core.commands import Command
+from licraft.core.ldap_groups import LdapGroup
+from licraft.core.policy import PolicyFile
+from licraft.core.sites import SeatClass, SeatDemand, SiteLimits
+from licraft.core.uplink import FeatureLease, NewCatalog, ParentConnection
+
+# At both
+
+
+@dataclass(frozen=True, slots=True)
+class NoteDemand(Command):
+    """Replace the list of the requests that are waiting for seats at `server`."""
+
+    SINCE: ClassVar[int] = 4
+    BY: ClassVar[str] = "server"
+
+    server: str
+    demand: tuple[SeatDemand, ...]
+
+
+# At the parent
+
+
+@dataclass(frozen=True, slots=True)
+class AddSite(Command):
+    """Add a site, or give a new credential to one whose credential was revoked."""
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+    credential: str
+    limits: dict[str, SiteLimits]
+
+
+@dataclass(frozen=True, slots=True)
+class SetSiteLimits(Command):
+    """Replace a site's limits for the features in `limits`, or its defaults for the empty name."""
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+    limits: dict[str, SiteLimits]
+
+
+@dataclass(frozen=True, slots=True)
+class RevokeSite(Command):
+    """Revoke a site's credential. Its seats stay leased until their lease ends."""
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+
+
+@dataclass(frozen=True, slots=True)
+class WriteOffSite(Command):
+    """Free a site's seats before their lease ends, or only those of its `earlier` instances."""
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+    earlier: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveSite(Command):
+    """Forget a site. It is refused if the site may hold seats."""
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+
+
+@dataclass(frozen=True, slots=True)
+class AddSiteSeats(Command):
+    """Move the seats of the checkout `id` from `server` to a site, for its next request."""
+
+    SINCE: ClassVar[int] = 4
+    BY: ClassVar[str] = "server"
+
+    server: str
+    site: str
+    instance: str
+    id: str
+    seat_class: SeatClass
+    count: int
+
+
+@dataclass(frozen=True, slots=True)
+class RenewedSeats:
+    """The seats of one class that a site may still hold (`kept`) and may grant (`offered`)."""
+
+    seat_class: SeatClass
+    kept: int
+    offered: int
+    length_s: int
+    in_use: int
+
+
+@dataclass(frozen=True, slots=True)
+class RenewSite(Command):
+    """Replace the leases of a site's instance with `seats`, in answer to its request `serial`.
+
+    `base` is the site's `serial` when the answer was computed. The command only renews and frees
+    seats, unless the site has not reported since the parent was restored.
+    """
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+    credential: str
+    instance: str
+    serial: int
+    base: int
+    seats: tuple[RenewedSeats, ...]
+    renew_s: int
+
+
+@dataclass(frozen=True, slots=True)
+class EndSiteLease(Command):
+    """Free the leased seats `id`, unless they were renewed after the log entry `index`.
+
+    An empty `id` stands for the seats that have been withheld since a restore.
+    """
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+    id: str
+    index: int
+
+
+@dataclass(frozen=True, slots=True)
+class FreeNewSiteSeats(Command):
+    """Free the seats that were added for a site, which has not come to get them."""
+
+    SINCE: ClassVar[int] = 4
+
+    site: str
+
+
+# At the site
+
+
+@dataclass(frozen=True, slots=True)
+class JoinParent(Command):
+    """Make this pool a site, or change how it reaches its parent."""
+
+    SINCE: ClassVar[int] = 4
+
+    connection: ParentConnection
+
+
+@dataclass(frozen=True, slots=True)
+class ShrinkLease(Command):
+    """Lower the seats that the site may grant, by feature and class, so that it can return them."""
+
+    SINCE: ClassVar[int] = 4
+
+    seats: dict[str, dict[str, int]]
+
+
+@dataclass(frozen=True, slots=True)
+class BeginExchange(Command):
+    """Take the next serial number for a request. `error` says why the last one failed."""
+
+    SINCE: ClassVar[int] = 4
+
+    serial: int
+    error: str
+
+
+@dataclass(frozen=True, slots=True)
+class AdoptPolicy(Command):
+    """Install the policy in the parent's answer to the request `serial`, whatever its number."""
+
+    SINCE: ClassVar[int] = 4
+
+    serial: int
+    policy: PolicyFile
+    has_quotas: bool
+    groups: dict[str, LdapGroup]
+
+
+@dataclass(frozen=True, slots=True)
+class AcceptLease(Command):
+    """Put the parent's answer to the request `serial` into effect (see `core.uplink.Uplink`)."""
+
+    SINCE: ClassVar[int] = 4
+
+    serial: int
+    leases: dict[str, FeatureLease]
+    length_s: int
+    delegation: str
+    scarce: tuple[str, ...]
+    catalog: NewCatalog | None

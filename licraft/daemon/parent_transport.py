@@ -1,0 +1,45 @@
+"""A site's HTTP connections to its parent, made with the client library's transport."""
+
+from __future__ import annotations
+
+import ssl
+
+from licraft.client.clock import boottime
+from licraft.client.transport import NoResponse, Transport
+from licraft.core.uplink import ParentConnection
+from licraft.errors import ClientError
+from licraft.server.sites.parent_client import ParentError
+
+_CONNECT_TIMEOUT_S = 3.0
+
+
+class HttpParentTransport:
+    """Reaches the parent directly, or through the site's proxy or that in LICRAFT_PROXY."""
+
+    def __init__(self, connection: ParentConnection) -> None:
+        """Raise ParentError if the CA certificates or the proxy cannot be used."""
+        context = None
+        try:
+            if connection.ca:
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                context.load_verify_locations(cadata=connection.ca)
+            proxy = connection.proxy or None
+            self._transport = Transport(None, context, _CONNECT_TIMEOUT_S, boottime, proxy)
+        except (ssl.SSLError, ValueError, TypeError, ClientError) as fault:
+            raise ParentError(f"the site file's CA or proxy is not valid: {fault}") from None
+
+    async def post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, bytes]:
+        """Send a request, and return the status and body of the response. Raises ParentError."""
+        try:
+            response = await self._transport.request(
+                "POST", url, path, body, read_timeout_s=timeout_s
+            )
+        except (ClientError, ValueError) as fault:
+            raise ParentError(str(fault)) from None
+        if isinstance(response, NoResponse):
+            raise ParentError(response.detail)
+        return response.status, response.body
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await self._transport.close()

@@ -1,0 +1,35 @@
+"""How a parent pool's policy applies at its sites, which cannot count for the whole company."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from licraft.policies.policy import Policy
+from licraft.policies.rule import MAX_SEATS, PolicyRule
+
+_SAY = "this limit is for the whole company, and a site cannot check it: use the parent pool"
+
+
+def is_company_wide(rule: PolicyRule) -> bool:
+    """Return whether a rule limits the seats that several people have together."""
+    if rule.verb == "offline":
+        return rule.time_s > 0 and (rule.seats < MAX_SEATS or rule.kept > 0)
+    return rule.verb == "limit" and not (rule.each or rule.each_host)
+
+
+def adapt_for_site(policy: Policy) -> Policy:
+    """Return the rules that a site enforces.
+
+    Whoever is under a company-wide limit is refused. Reserved seats stay in the parent pool, so a
+    reservation only keeps the queue priority that `lend` gives.
+    """
+    denials, others = [], []
+    for rule in policy.rules:
+        if is_company_wide(rule) and rule.verb == "limit":
+            denials.append(replace(rule, verb="deny", say=_SAY))
+        elif is_company_wide(rule):
+            others.append(replace(rule, time_s=0.0, seats=MAX_SEATS, kept=0, say=_SAY))
+        elif rule.verb != "reserve" or rule.lends:
+            others.append(rule)
+    rules = denials + others
+    return Policy(policy.number, rules, policy.errors, [], policy.zone, policy.ldap_groups)

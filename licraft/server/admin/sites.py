@@ -1,0 +1,113 @@
+"""Handlers with which administrators add and change sites, and connect a site to its parent."""
+
+from __future__ import annotations
+
+import secrets
+
+from licraft.core.command_outcomes import CommandEffect, DenialCode
+from licraft.core.commands import Command
+from licraft.core.site_commands import (
+    AddSite,
+    JoinParent,
+    RemoveSite,
+    RevokeSite,
+    SetSiteLimits,
+    WriteOffSite,
+)
+from licraft.core.sites import MAX_SITES, SiteLimits
+from licraft.core.uplink import ParentConnection
+from licraft.schema.problems import Problem
+from licraft.schema.sites import SiteChange, SiteFile, SiteSettings, SiteWriteOff
+from licraft.server.admin.change_handlers import AdminChangeHandlers
+from licraft.server.consensus.pool_key import PoolKey
+from licraft.server.context import ServerContext
+from licraft.server.sites.messages import certificate_text
+
+
+class SiteHandlers:
+    """The administrator's changes to sites, at the parent and at the site."""
+
+    def __init__(self, context: ServerContext, changes: AdminChangeHandlers) -> None:
+        self._context = context
+        self._changes = changes
+
+    async def add(self, name: str, settings: SiteSettings) -> SiteFile | Problem:
+        """Add a site, or give a revoked one a new credential. Only its public half is stored."""
+        limits, credential = _read_limits(settings), secrets.token_hex(32)
+        if isinstance(limits, Problem):
+            return limits
+        why = f"there is a site {name} already: to replace its credential, revoke that first"
+        if self._context.state.uplink is not None:
+            why = "this pool is a site itself, and cannot have sites: add it at the parent"
+        done = await self._commit(name, AddSite(name, PoolKey(credential).public, limits), why)
+        if isinstance(done, Problem):
+            return done
+        state = self._context.state
+        urls = (s.public_url or s.api for s in state.servers.values() if not s.witness)
+        return SiteFile(name, state.pool, state.pool_key, credential, list(dict.fromkeys(urls)))
+
+    async def set_limits(self, name: str, settings: SiteSettings) -> SiteChange | Problem:
+        """Change a site's floors, caps and lease times."""
+        limits = _read_limits(settings)
+        if isinstance(limits, Problem):
+            return limits
+        return await self._commit(name, SetSiteLimits(name, limits), "these limits are not valid")
+
+    async def revoke(self, name: str) -> SiteChange | Problem:
+        """Revoke a site's credential. Its seats come back when their lease ends."""
+        return await self._commit(name, RevokeSite(name), "")
+
+    async def write_off(self, name: str, request: SiteWriteOff) -> SiteChange | Problem:
+        """Free a site's seats at once, although it could go on using them until its lease ends."""
+        why = f"the vendor forbids write-offs, so the seats of {name} come back when its lease ends"
+        return await self._commit(name, WriteOffSite(name, request.earlier), why)
+
+    async def remove(self, name: str) -> SiteChange | Problem:
+        """Forget a site that holds no seats."""
+        why = (
+            f"the site {name} may still hold seats: set its cap to 0 and wait until it has "
+            "returned them, or write it off if it is lost"
+        )
+        return await self._commit(name, RemoveSite(name), why)
+
+    async def join(self, file: SiteFile) -> SiteChange | Problem:
+        """Make this pool the site in `file`, or change how it reaches its parent."""
+        state = self._context.state
+        if file.parent_key == state.pool_key:
+            detail = "this is the parent pool itself: run this against the site's pool"
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
+        certificate = PoolKey(file.credential).sign(
+            certificate_text(file.parent_key, file.site, state.pool_key)
+        )
+        urls = tuple(url.rstrip("/") for url in file.urls)
+        connection = ParentConnection(
+            file.site, file.parent, file.parent_key, certificate, urls, file.ca, file.proxy
+        )
+        why = "this pool has a license, a policy or sites of its own: a site must be a new pool"
+        if state.uplink is not None:
+            old = state.uplink.connection
+            why = f"this pool is already the site {old.site} of {old.parent}: use a new pool"
+        return await self._commit(file.site, JoinParent(connection), why)
+
+    async def _commit(self, name: str, command: Command, refusal: str) -> SiteChange | Problem:
+        outcome = await self._changes.commit(command)
+        if isinstance(outcome, Problem):
+            return outcome
+        state = self._context.state
+        if outcome.effect is CommandEffect.DONE:
+            return SiteChange(name, state.index, outcome.count)
+        if outcome.code == DenialCode.NOT_FOUND:
+            known = ", ".join(sorted(state.sites)[:20]) or "none"
+            return Problem(404, outcome.code, f"no site {name!r} in this pool; it has {known}")
+        if outcome.code == DenialCode.LIMIT_REACHED:
+            refusal = f"a pool can have at most {MAX_SITES} sites"
+        return Problem(409, DenialCode.INVALID_REQUEST, refusal)
+
+
+def _read_limits(settings: SiteSettings) -> dict[str, SiteLimits] | Problem:
+    given = settings.features | ({} if settings.defaults is None else {"": settings.defaults})
+    for name, each in given.items():
+        if each.floor is not None and each.cap is not None and each.floor > each.cap:
+            detail = f"{name or 'all features'}: the floor {each.floor} is above the cap {each.cap}"
+            return Problem(400, DenialCode.INVALID_REQUEST, detail, field="floor")
+    return {name: SiteLimits(each.floor, each.cap, each.lease) for name, each in given.items()}

@@ -1,0 +1,189 @@
+"""The seats that a site has leased, and the rule that nothing it grants outlasts their lease."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from licraft.core.command_outcomes import DenialCode
+from licraft.core.license import LicenseCode
+from licraft.core.license_terms import terms_of_code
+from licraft.core.sites import EffectiveLimits, resolve_limits
+from licraft.core.uplink import Uplink
+from licraft.schema.checkouts import AskNote, HeartbeatResult
+from licraft.schema.problems import SITE_LEASE, TIME_LIMIT, Problem
+from licraft.server.context import ServerContext
+from licraft.server.license.lease_clock import LeaseClock
+from licraft.server.seats.tokens import decode_trusted_token
+from licraft.util.memoization import memoize_by
+from licraft.util.value_parsing import format_duration
+
+_MIN_TTL_S = 1.0
+"""A lease with less time left counts as ended, or heartbeats would become ever more frequent."""
+_LAPSED_TTL_S = 0.001
+_WARNING_S = 3600.0
+_WARNING_SHARE = 0.25
+_RETRY_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class LeasedClass:
+    """A class of seats in a site's catalog. `licensed` is how many the parent has in all."""
+
+    id: str
+    code: LicenseCode
+    terms: str
+    licensed: int
+
+
+@dataclass(frozen=True, slots=True)
+class LeasableFeature:
+    """A feature that a site can lease. It can never have more than `most` seats of it."""
+
+    classes: tuple[LeasedClass, ...]
+    limits: EffectiveLimits
+    most: int
+
+
+class LeasedSeats:
+    """Answers what this server may do with leased seats. Use it only if the pool is a site."""
+
+    def __init__(self, context: ServerContext, boot: str) -> None:
+        self._context = context
+        self.clock = LeaseClock(context, boot)
+        self.features = memoize_by(self._index_catalog, key=lambda: self.uplink.catalog.digest)
+        """Returns the features in the catalog, by name."""
+
+    @property
+    def uplink(self) -> Uplink:
+        """The site's record of its parent."""
+        uplink = self._context.state.uplink
+        assert uplink is not None, "this pool is not a site"
+        return uplink
+
+    def _index_catalog(self) -> dict[str, LeasableFeature]:
+        catalog, found = self.uplink.catalog, dict[str, list[LeasedClass]]()
+        for entry, code in zip(catalog.entries, self._context.state.license.codes, strict=False):
+            if code.price is None:
+                each = LeasedClass(entry.id, code, terms_of_code(code).key, entry.seats)
+                found.setdefault(code.feature, []).append(each)
+        features = {}
+        for name, classes in found.items():
+            limits = resolve_limits(catalog.limits, name)
+            most = min(limits.cap, sum(each.licensed for each in classes))
+            features[name] = LeasableFeature(tuple(classes), limits, most)
+        return features
+
+    def most_seats(self, feature: str) -> int:
+        """Return the most seats of a feature that the site could lease."""
+        found = self.features().get(feature)
+        return 0 if found is None else found.most
+
+    def seconds_left(self, feature: str) -> float | None:
+        """Return for how long a feature's seats may be used, or 0 if their lease has ended.
+
+        Return None if they must not be used now, but may be soon: this server does not know the
+        lease's age, or the parent has freed seats that are still in service here.
+        """
+        uplink, age_s = self.uplink, self.clock.age_s()
+        if age_s is None:
+            return None
+        left_s = uplink.length_for(feature) - age_s
+        if left_s < _MIN_TTL_S:
+            return 0.0 if self.clock.is_up_to_date else None
+        return left_s if self._is_kept_by_parent(feature) else None
+
+    def _is_kept_by_parent(self, feature: str) -> bool:
+        seats = self._context.state.table.features.get(feature)
+        if seats is None or seats.is_unlimited:
+            return True
+        lease = self.uplink.leases.get(feature)
+        return seats.deployed <= (0 if lease is None else sum(lease.kept.values()))
+
+    def check_can_grant(self, feature: str) -> Problem | None:
+        """Return a denial if the lease does not allow new checkouts of a feature now."""
+        left_s = self.seconds_left(feature)
+        if left_s is None:
+            return self.unconfirmed_lease_error()
+        if left_s:
+            return None
+        uplink = self.uplink
+        why = f": {uplink.error}" if uplink.error else ""
+        summary = (
+            f"the lease of the site {uplink.connection.site} has ended, and its parent pool "
+            f"{uplink.connection.parent} has not renewed it{why}"
+        )
+        detail = f"{feature}: {summary}"
+        return Problem(403, DenialCode.NOT_LICENSED, detail, cause=SITE_LEASE, summary=summary)
+
+    def unconfirmed_lease_error(self) -> Problem:
+        """Build the error that makes a client try another server, or try again."""
+        connection = self.uplink.connection
+        detail = (
+            f"{self._context.name} is waiting for the parent pool {connection.parent} to confirm "
+            f"the lease of the site {connection.site}"
+        )
+        return Problem(503, DenialCode.RECOVERING, detail, cause=SITE_LEASE, retry_after=_RETRY_S)
+
+    def explain_missing_feature(self, feature: str) -> Problem | None:
+        """Return a denial for a feature that the site does not have because of its parent."""
+        uplink = self.uplink
+        if not uplink.accepted:
+            return self.unconfirmed_lease_error()
+        if (reason := uplink.catalog.refused.get(feature)) is None:
+            return None
+        summary = f"not available at the site {uplink.connection.site}, because {reason}"
+        detail = f"{feature}: {summary}; use the parent pool {uplink.connection.parent}"
+        return Problem(403, DenialCode.NOT_LICENSED, detail, cause=SITE_LEASE, summary=summary)
+
+    def explain_shortage(self, feature: str, count: int) -> str:
+        """Return the end of a `no_seats` denial, which says why the site did not get more."""
+        uplink, found = self.uplink, self.features().get(feature)
+        site, parent = uplink.connection.site, uplink.connection.parent
+        seats = self._context.state.table.features.get(feature)
+        if (
+            found is not None
+            and max(count, 1 + (seats.entitled if seats else 0)) > found.limits.cap
+        ):
+            return f"; the site {site} may lease at most {found.limits.cap}"
+        if uplink.error:
+            return f"; the site {site} cannot lease more, because it has no contact with {parent}"
+        return f"; the parent pool {parent} has no more for the site {site}"
+
+    def limit_ttl(self, feature: str, ttl_s: float) -> float:
+        """Return the time to live for a checkout that has just been granted."""
+        left_s = self.seconds_left(feature)
+        return _floor_to_ms(min(ttl_s, left_s)) if left_s else _LAPSED_TTL_S
+
+    def limit_renewals(self, tokens: Sequence[str], results: list[HeartbeatResult]) -> None:
+        """Shorten or withdraw the renewals in a heartbeat response, and warn of the lease's end."""
+        for index, result in enumerate(results):
+            if result.ttl is None:
+                continue
+            fields = decode_trusted_token(tokens[index])
+            left_s = self.seconds_left(fields.feature)
+            if left_s is None:
+                results[index] = HeartbeatResult(fields.id, "pending", retry_after=_RETRY_S)
+            elif not left_s:
+                results[index] = HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
+            else:
+                result.ttl = _floor_to_ms(min(result.ttl, left_s))
+                self._warn_if_ending(result, fields.feature, left_s)
+
+    def _warn_if_ending(self, result: HeartbeatResult, feature: str, left_s: float) -> None:
+        uplink = self.uplink
+        is_near = left_s <= min(_WARNING_S, uplink.length_for(feature) * _WARNING_SHARE)
+        if not is_near or (result.ends_in is not None and result.ends_in < left_s):
+            return
+        site, rounded_s = uplink.connection.site, left_s if left_s < 120 else left_s // 60 * 60
+        note = (
+            f"the site {site} has no contact with its parent pool, and its seats end in "
+            f"{format_duration(int(rounded_s))}; save your work"
+        )
+        result.ends_in = round(left_s, 3)
+        result.ask = AskNote(f"{SITE_LEASE}.{uplink.accepted}", f"site {site}", note, TIME_LIMIT)
+
+
+def _floor_to_ms(seconds: float) -> float:
+    """Round a time to live down to the precision with which a license proof signs it."""
+    return int(seconds * 1000) / 1000

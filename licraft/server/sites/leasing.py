@@ -1,0 +1,231 @@
+"""The parent's answer to a site's request for a lease."""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import urlsafe_b64encode
+from datetime import UTC, date, datetime, time
+from itertools import islice
+
+import msgspec
+
+from licraft.core.command_outcomes import CommandEffect, DenialCode
+from licraft.core.license import CodeStatus
+from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
+from licraft.core.rules.sites import is_newer_request
+from licraft.core.site_commands import RenewedSeats, RenewSite
+from licraft.core.sites import Site, resolve_limits
+from licraft.core.uplink import FeatureLease
+from licraft.schema.problems import Problem
+from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.site_demand import DemandPublisher
+from licraft.server.context import ServerContext
+from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.sites.catalog import CatalogCache, ParentCatalog
+from licraft.server.sites.gateway import SiteGateway, replay_error
+from licraft.server.sites.gathering import SeatGatherer
+from licraft.server.sites.messages import (
+    CatalogUpdate,
+    FeatureReport,
+    LeaseAnswer,
+    LeaseRequest,
+)
+from licraft.server.sites.offers import Offer, list_held_seats, plan_offer
+from licraft.server.sites.queueing import SiteQueue
+
+_DAY_S = 86_400
+_NO_SEATS = FeatureReport()
+_MAX_RENEW_S = 60
+_RENEWALS_PER_LEASE = 10
+_GATHER_S = 3.0
+"""How long an answer waits for more seats. Those that come later are in the next answer."""
+_COMMIT_S = 4.0
+_COMMIT_ATTEMPTS = 3
+_MAX_GATHERED_FEATURES = 200
+_MAX_DELEGATED_NAMES = 20
+"""Every license proof at a site carries the delegation, so it lists no more features than this."""
+
+
+class SiteLeasing:
+    """Gathers seats for sites, and renews their leases."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        gatherer: SeatGatherer,
+        queue: SiteQueue,
+        responses: ResponseBuilder,
+        signer: ProofSigner,
+        demand: DemandPublisher,
+        catalogs: CatalogCache,
+        gateway: SiteGateway,
+    ) -> None:
+        self._context = context
+        self._gatherer = gatherer
+        self._queue = queue
+        self._responses = responses
+        self._signer = signer
+        self._demand = demand
+        self._catalogs = catalogs
+        self._gateway = gateway
+        self._latest: dict[str, tuple[str, int]] = {}
+        """The instance and serial of each site's last request here, which may be in progress."""
+
+    async def renew(self, name: str, request: LeaseRequest, key: str) -> LeaseAnswer | Problem:
+        """Renew the lease of the site `name`, whose pool has the public key `key`."""
+        site = self._context.state.sites[name]
+        credential, (instance, serial) = site.credential, self._latest.get(name, ("", 0))
+        is_repeated = instance == request.instance and request.serial <= serial
+        if is_repeated or not is_newer_request(site, request.instance, request.serial):
+            return replay_error()
+        self._latest[name] = request.instance, request.serial
+        if denial := self._gateway.check_rate(name) or self._check_can_lease():
+            return denial
+        await self._gather_missing_seats(name, request)
+        for _ in range(_COMMIT_ATTEMPTS):
+            catalog, state = await self._catalogs.get(), self._context.state
+            if name not in state.sites:
+                break
+            site = state.sites[name]
+            offers = self._plan_offers(site, request, catalog)
+            answer, seats = self._build_answer(site, request, offers, catalog, key)
+            unserved = {f: request.features[f] for f, offer in offers.items() if offer.must_wait}
+            self._queue.update(name, request.instance, request.serial, unserved, catalog)
+            command = RenewSite(
+                name,
+                credential,
+                request.instance,
+                request.serial,
+                site.serial,
+                seats,
+                answer.renew_s,
+            )
+            committing = self._context.proposer.submit(command)
+            await asyncio.wait([committing], timeout=_COMMIT_S)
+            if not committing.done() or committing.exception() is not None:
+                break
+            if committing.result().effect is CommandEffect.DONE:
+                return answer
+            if committing.result().code == DenialCode.STALE_SEQUENCE:
+                return replay_error()
+        detail = f"{self._context.name} could not commit the lease: try again"
+        return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
+
+    def _check_can_lease(self) -> Problem | None:
+        if self._context.state.is_restore_pending:
+            detail = "the pool is being restored from a backup"
+            return self._responses.failover_error(DenialCode.RECOVERING, detail)
+        # A lone server that is recovering can still renew leases, though it cannot add seats.
+        has_peers = len(self._context.state.undrained_voters) > 1
+        denial = self._responses.check_can_grant()
+        return denial if has_peers and denial and denial.code == DenialCode.DRAINING else None
+
+    def _plan_offers(
+        self, site: Site, request: LeaseRequest, catalog: ParentCatalog
+    ) -> dict[str, Offer]:
+        state = self._context.state
+        held = list_held_seats(state, site, request.instance)
+        # An uncounted feature needs no seats, but its lease may be shorter than the default.
+        reports = dict.fromkeys(catalog.uncounted, _NO_SEATS) | request.features
+        return {
+            feature: plan_offer(
+                state,
+                held.get(feature, {}),
+                catalog.features[feature].classes if feature in catalog.features else {},
+                report,
+                resolve_limits(site.limits, feature).cap,
+                is_believed=site.restored_limits is not None,
+            )
+            for feature, report in reports.items()
+            if feature in held or feature in catalog.features
+        }
+
+    async def _gather_missing_seats(self, name: str, request: LeaseRequest) -> None:
+        catalog, tasks = await self._catalogs.get(), self._context.tasks
+        site = self._context.state.sites.get(name)
+        offers = self._plan_offers(site, request, catalog) if site else {}
+        short = (
+            (catalog.features[feature].classes, offer.missing)
+            for feature, offer in offers.items()
+            if offer.missing and self._gatherer.estimate_unused_seats(feature)
+        )
+        gathering = [
+            tasks.start(self._gatherer.take_free_seats(name, request.instance, classes, wishes))
+            for classes, wishes in islice(short, _MAX_GATHERED_FEATURES)
+        ]
+        if gathering:
+            await asyncio.wait(gathering, timeout=_GATHER_S)
+
+    def _build_answer(
+        self,
+        site: Site,
+        request: LeaseRequest,
+        offers: dict[str, Offer],
+        catalog: ParentCatalog,
+        key: str,
+    ) -> tuple[LeaseAnswer, tuple[RenewedSeats, ...]]:
+        """Return the answer, and what the parent must commit before it sends it."""
+        before_s = self._list_lease_lengths(site, request.instance)
+        leases, rows = {}, []
+        for feature, offer in offers.items():
+            report = request.features.get(feature, _NO_SEATS)
+            longest_s = before_s.get(feature, before_s[""])
+            length_s = self._lease_length_s(site, feature, catalog, longest_s)
+            leases[feature] = FeatureLease(dict(offer.offered), dict(offer.kept), length_s)
+            # The site may miss the answer, and its offline seats keep their earlier end.
+            kept_s, in_use = max(length_s, min(report.left_s, longest_s)), report.in_use
+            for id, count in offer.kept.items():
+                used, in_use = min(in_use, count), max(0, in_use - count)
+                rows.append(RenewedSeats(offer.classes[id], count, offer.offered[id], kept_s, used))
+        default_s = resolve_limits(site.limits, "").lease_s
+        lengths = [default_s, *(lease.length_s for lease in leases.values() if lease.kept)]
+        digest = catalog.digest_for(site)
+        update = CatalogUpdate(digest, catalog.text, site.limits)
+        answer = LeaseAnswer(
+            leases,
+            default_s,
+            min(_MAX_RENEW_S, max(1, min(filter(None, lengths)) // _RENEWALS_PER_LEASE)),
+            self._sign_delegation(key, catalog, max(lengths)),
+            [feature for feature in leases if self._demand.is_short(feature)],
+            [feature for feature in leases if self._demand.is_scarce(feature)],
+            None if digest == request.catalog else update,
+        )
+        return answer, tuple(rows)
+
+    def _list_lease_lengths(self, site: Site, instance: str) -> dict[str, int]:
+        """Return how long the site can still have each feature, and under "" any other."""
+        if site.restored_limits is not None:
+            return {"": site.longest_restored_lease_s}
+        found = {"": 0}
+        for lease in site.leases.values():
+            if lease.instance == instance:
+                feature = lease.seat_class.feature
+                found[feature] = max(found.get(feature, 0), lease.length_s)
+        return found
+
+    def _lease_length_s(
+        self, site: Site, feature: str, catalog: ParentCatalog, before_s: int
+    ) -> int:
+        """Return the length of a new lease. Holders keep seats that are no longer offered."""
+        state, length_s = self._context.state, resolve_limits(site.limits, feature).lease_s
+        offered, seats = catalog.features.get(feature), state.table.features.get(feature)
+        if offered is None:
+            has_expired = seats is None or seats.status is CodeStatus.EXPIRED
+            return 0 if has_expired else min(length_s, before_s)
+        if offered.last_day is not None:
+            ends_s = datetime.combine(offered.last_day, time(), UTC).timestamp() + _DAY_S
+            length_s = min(length_s, max(0, int(ends_s) - state.time_s))
+        return min(length_s, int(offered.longest_lease_s))
+
+    def _sign_delegation(self, key: str, catalog: ParentCatalog, length_s: int) -> str:
+        """Let the key `key` sign license proofs until the lease's last day (`Proof.site`)."""
+        state = self._context.state
+        ends_s = min(max(state.time_s, state.median_wall_clock_s) + length_s, MAX_TIMESTAMP_S)
+        content: dict[str, str | date | tuple[str, ...]] = {
+            "key": key,
+            "expires": datetime.fromtimestamp(ends_s, UTC).date(),
+        }
+        if len(catalog.names) <= _MAX_DELEGATED_NAMES:
+            content["features"] = catalog.names
+        signed = b"SITE1." + urlsafe_b64encode(msgspec.json.encode(content)).rstrip(b"=")
+        return f"{signed.decode()}.{self._signer.key.sign(signed)}"

@@ -1,0 +1,157 @@
+"""What a site and its parent say to each other, and what they sign.
+
+These are the `body` of a `SiteMessage` and of a `SiteReply`. They are a released format, because
+a site and its parent are upgraded at different times. Seats are listed by `SeatClass.id`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from licraft.core.seat_distribution import MAX_SEATS
+from licraft.core.sites import MAX_LEASE_S, SiteLimits
+from licraft.core.uplink import FeatureLease
+from licraft.schema.fields import Name, Waited
+
+_MAX_FEATURES = 10_000
+_MAX_CLASSES = 5000
+MAX_WISHES = 16
+
+_Id = Annotated[str, Meta(pattern=r"^[0-9a-f]{12}$(?!\n)")]
+_Digest = Annotated[str, Meta(max_length=64)]
+_Number = Annotated[int, Meta(ge=0, lt=2**53)]
+_Seats = Annotated[int, Meta(ge=0, le=MAX_SEATS)]
+_SeatsByClass = Annotated[dict[_Id, _Seats], Meta(max_length=_MAX_CLASSES)]
+
+
+class SiteRequest(Struct, kw_only=True):
+    """What every request has: the `PoolInstance.id` of both pools.
+
+    A request that names the parent's instance cannot date from before a restore of the parent.
+    """
+
+    instance: _Id = ""
+    parent_instance: _Digest = ""
+
+
+class WrongInstance(Struct, tag=True):
+    """The answer to a request that did not name the parent's instance. Nothing was done."""
+
+    parent_instance: str
+
+
+class Wish(Struct, frozen=True):
+    """A request for `count` more seats, of any of these `classes`."""
+
+    classes: Annotated[tuple[_Id, ...], Meta(max_length=_MAX_CLASSES)]
+    count: _Seats
+
+
+class FeatureReport(Struct, omit_defaults=True):
+    """A site's seats of one feature, and those that it would like to have.
+
+    `holds` is the most that it may be using, for up to `left_s` more seconds even without an
+    answer. `keeps` is the part that it wants to go on granting. `first` is what its earliest
+    waiting request lacks, which has waited for `waited_s`. Fewer seats are of no use to the site.
+    """
+
+    holds: _SeatsByClass = {}
+    keeps: _SeatsByClass = {}
+    more: Annotated[list[Wish], Meta(max_length=MAX_WISHES)] = []
+    first: Wish | None = None
+    waited_s: Waited = 0.0
+    in_use: _Seats = 0
+    left_s: Annotated[int, Meta(ge=0, le=MAX_LEASE_S)] = 0
+
+
+class LeaseRequest(SiteRequest):
+    """A request to renew the site's lease. The seats of a feature that it omits are returned."""
+
+    serial: _Number
+    catalog: _Digest
+    features: Annotated[dict[Name, FeatureReport], Meta(max_length=_MAX_FEATURES)]
+
+
+class CatalogCode(Struct, array_like=True):
+    """A license code that stands for a class of seats, of which the parent has `seats`."""
+
+    id: str
+    text: str
+    seats: int
+    threshold: float | None
+
+
+class SharedCatalog(Struct):
+    """The part of the catalog that is the same for all sites. `groups` has LDAP members."""
+
+    codes: list[CatalogCode]
+    vendor_keys: list[str]
+    refused: dict[str, str]
+    policy_number: int
+    policy: str
+    groups: dict[str, str]
+
+
+class CatalogUpdate(Struct):
+    """A site's catalog. `shared` is a `SharedCatalog` as JSON text."""
+
+    digest: str
+    shared: str
+    limits: dict[str, SiteLimits]
+
+
+class LeaseAnswer(Struct, tag=True):
+    """A new lease (see `core.uplink.Uplink`), which the site should renew within `renew_s`.
+
+    Others are waiting for the features in `short`, so the site should keep only what it needs.
+    """
+
+    leases: dict[str, FeatureLease]
+    length_s: int
+    renew_s: int
+    delegation: str
+    short: list[str]
+    scarce: list[str]
+    catalog: CatalogUpdate | None
+
+
+class WatchRequest(SiteRequest):
+    """A long poll that ends when the answer to the request `serial` is out of date."""
+
+    serial: _Number
+    number: _Number
+    catalog: _Digest
+    short: Annotated[list[Name], Meta(max_length=_MAX_FEATURES)]
+
+
+class WatchAnswer(Struct, tag=True):
+    """The features that are short now, and whether the site should renew its lease at once."""
+
+    short: list[str]
+    should_renew: bool
+
+
+def limit_wishes(wishes: Iterable[Wish], room: int) -> Iterator[Wish]:
+    """Yield the wishes for the first `room` seats."""
+    for wish in wishes:
+        if room > 0 and wish.classes:
+            yield Wish(wish.classes, min(wish.count, room))
+            room -= wish.count
+
+
+def certificate_text(parent_key: str, site: str, key: str) -> bytes:
+    """Return what a site's credential signs to let the pool with the key `key` be the site."""
+    return f"licraft site certificate {parent_key} {site} {key}".encode()
+
+
+def request_text(kind: str, parent_key: str, site: str, body: str) -> bytes:
+    """Return what a site signs. `kind` is the last part of the route's path."""
+    return f"licraft site request {kind} {parent_key} {site} {body}".encode()
+
+
+def reply_text(request_signature: str, body: str) -> bytes:
+    """Return what the parent signs, which ties its answer to one request."""
+    return f"licraft site reply {request_signature} {body}".encode()

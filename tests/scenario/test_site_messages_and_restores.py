@@ -1,0 +1,153 @@
+"""A parent refuses bad messages from sites, and restores at either end keep the count."""
+
+import msgspec
+import pytest
+from support.sites import LEASE_S, TTL_S, Company, ask
+
+from licraft.core.backup import extract_backup
+from licraft.core.backup_parts import split_backup
+from licraft.core.commands import RestorePart, RestorePool
+from licraft.schema.sites import SiteMessage, SiteWriteOff
+from licraft.server.consensus.pool_key import PoolKey, extract_key_seed
+from licraft.server.sites.messages import request_text
+from licraft.testing import InProcessPool
+
+LEASE_PATH = "/v1/site/lease"
+
+
+def record(site):
+    sent = []
+    site.parent_link.sent = lambda path, body: sent.append((path, body))
+    return sent
+
+
+async def test_replayed_messages_are_refused_by_every_server():
+    async with Company() as company:
+        lyon = await company.add_site()
+        sent = record(lyon)
+        await (await company.hold(lyon, 2)).check_in()
+        await lyon.advance(70.0)
+        replays = list(sent)
+        holder = await company.hold(lyon, 8)
+        await lyon.advance(1.0)
+        for name in company.parent.names:
+            for message in replays * 5:
+                assert (await lyon.parent_link.deliver(name, *message))[0] == 409
+        await lyon.advance(2 * LEASE_S)
+        assert (holder.is_valid, company.leased()) == (True, 10)
+
+
+async def test_altered_messages_and_those_in_another_sites_name_are_refused():
+    async with Company() as company:
+        lyon, _ = await company.add_site(floor=2), await company.add_site("oslo", floor=2)
+        sent = record(lyon)
+        await lyon.advance(15.0)
+        body = next(body for path, body in sent if path == LEASE_PATH)
+        good = msgspec.json.decode(body, type=SiteMessage)
+        changes = [
+            {"site": "oslo"},
+            {"site": "rome"},
+            {"body": good.body.replace('"serial":', '"serial":9')},
+            {"key": PoolKey("11" * 32).public},
+            {"certificate": good.signature},
+        ]
+        for change in changes:
+            message = msgspec.json.encode(msgspec.structs.replace(good, **change))
+            assert (await lyon.parent_link.deliver("alpha", LEASE_PATH, message))[0] == 403
+        assert (await lyon.parent_link.deliver("alpha", "/v1/site/watch", body))[0] == 403
+
+
+async def send(site, **fields):
+    """Send a request that the site's own key has signed."""
+    state, parent = site.server("alpha").state, site.parent_link.parent.server("alpha").state
+    link, key = state.uplink.connection, PoolKey(state.secret)
+    ids = {"instance": state.instances[-1].id, "parent_instance": parent.instances[-1].id}
+    body = msgspec.json.encode(ids | {"serial": 10**6, "catalog": "", "features": {}} | fields)
+    signature = key.sign(request_text("lease", link.parent_key, link.site, body.decode()))
+    message = SiteMessage(link.site, key.public, link.certificate, body.decode(), signature)
+    return (await site.parent_link.deliver("alpha", LEASE_PATH, msgspec.json.encode(message)))[0]
+
+
+async def test_a_site_that_sends_nonsense_or_floods_the_parent_costs_the_others_nothing():
+    async with Company() as company:
+        lyon, oslo = await company.add_site(cap=3), await company.add_site("oslo")
+        lyon.parent_link.is_cut = True
+        for bad in ({"serial": -1}, {"features": []}, {"features": {"cad": {"holds": {"x": 1}}}}):
+            assert await send(lyon, **bad) == 400
+        boast = {"cad": {"holds": {"0" * 12: 10**6}, "left_s": 10**6}, "gone": {}}
+        statuses = [await send(lyon, serial=10**6 + n, features=boast) for n in range(200)]
+        assert set(statuses) == {200, 429}
+        assert company.leased() == 3
+        await company.hold(oslo, 7)
+        await lyon.advance(LEASE_S + 15.0)
+        assert company.leased() == 0
+
+
+def back_up(pool):
+    state = pool.server(pool.leader).state
+    return extract_backup(state), state.license.text, extract_key_seed(state.secret).hex()
+
+
+async def restore(company, old, backup, part_bytes=10**6):
+    """Destroy the pool `old`, and return a new one that was restored from its backup."""
+    saved, license_text, seed = backup
+    for name in old.running:
+        old.crash(name)
+    new = InProcessPool(len(old.names), ttl_s=TTL_S, tick_s=0.1, secret=seed, key=old.key)
+    new.parent_link = old.parent_link
+    await company.enter_async_context(new)
+    head, *parts = [piece for piece, _ in split_backup(saved, part_bytes)]
+    server = new.server(new.leader)
+    index = (await server.proposer.submit(RestorePool(head, parts=len(parts)))).count
+    for left, part in zip(reversed(range(len(parts))), parts, strict=True):
+        await server.proposer.submit(RestorePart(index, left, part))
+    if license_text:
+        await server.admin.changes.install_license(license_text)
+    await new.advance(1.0)
+    return new
+
+
+@pytest.mark.parametrize("part_bytes", [10**6, 1])
+async def test_a_restored_parent_withholds_a_sites_cap_until_the_site_reports(part_bytes):
+    async with Company() as company:
+        lyon = await company.add_site(floor=1, cap=7)
+        backup, sent = back_up(company.parent), record(lyon)
+        holder = await company.hold(lyon, 4)
+        link, late = lyon.parent_link, sent[0]
+        link.is_cut = True
+        link.parent = company.parent = await restore(company, company.parent, backup, part_bytes)
+        await link.deliver("alpha", *late)  # It says that the site holds one seat.
+        await company.hold(company.parent, 3)
+        assert (await ask(company.parent)).code == "no_seats"
+        link.is_cut = False
+        await lyon.advance(20.0)
+        await company.hold(company.parent, 3, wait=10.0)
+        assert (await ask(company.parent, wait=5.0)).code == "no_seats"
+        await lyon.advance(LEASE_S)
+        assert holder.is_valid
+
+
+@pytest.mark.parametrize("is_written_off", [False, True])
+async def test_a_restored_parent_waits_one_lease_for_a_lost_site(is_written_off):
+    async with Company() as company:
+        lyon = await company.add_site(floor=1)
+        lyon.crash("alpha")
+        company.parent = await restore(company, company.parent, back_up(company.parent))
+        await lyon.advance(LEASE_S - 10.0)
+        assert (await ask(company.parent)).code == "no_seats"
+        if is_written_off:
+            await company.admin.sites.write_off("lyon", SiteWriteOff())
+        else:
+            await lyon.advance(25.0)
+        await company.hold(company.parent, 10)
+
+
+async def test_a_restored_site_starts_without_a_lease_and_needs_no_new_site_file():
+    async with Company() as company:
+        lyon = await company.add_site(floor=6)
+        restored = await restore(company, lyon, back_up(lyon))
+        await restored.advance(5.0)
+        await company.hold(restored, 4)
+        assert (await ask(restored)).code == "no_seats"
+        assert (await company.admin.sites.write_off("lyon", SiteWriteOff(earlier=True))).freed == 6
+        await company.hold(restored, 6, wait=10.0)
