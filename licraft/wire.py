@@ -89,6 +89,14 @@ from licraft.schema.servers import (
     ServerRequest,
     ServerView,
 )
+from licraft.schema.site_status import (
+    ParentView,
+    SiteFeatureView,
+    SiteList,
+    SiteRestriction,
+    SiteView,
+)
+from licraft.schema.sites import SiteChange, SiteFile, SiteLimitsBody, SiteSettings, SiteWriteOff
 from licraft.schema.usage_statement import SignedStatement, UsageStatement
 
 __all__ = [
@@ -147,6 +155,7 @@ __all__ = [
     "NamedUsersView",
     "OpenBorrow",
     "OptionSeatsView",
+    "ParentView",
     "PolicyDocument",
     "PolicyInstalled",
     "PolicyPreview",
@@ -170,6 +179,15 @@ __all__ = [
     "ServerView",
     "ShortText",
     "SignedStatement",
+    "SiteChange",
+    "SiteFeatureView",
+    "SiteFile",
+    "SiteLimitsBody",
+    "SiteList",
+    "SiteRestriction",
+    "SiteSettings",
+    "SiteView",
+    "SiteWriteOff",
     "Token",
     "UsageStatement",
     "VersionView",

@@ -27,7 +27,18 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from licraft.client._api_paths import build_path, with_log_index, with_query
-from licraft.client._typing import BookingView, Concatenate, OfflineView, P
+from licraft.client._typing import (
+    BookingView,
+    Concatenate,
+    OfflineView,
+    P,
+    ParentView,
+    SiteChange,
+    SiteFile,
+    SiteList,
+    SiteSettings,
+    SiteView,
+)
 from licraft.client._typing import OfflineSeat as OfflineSeat  # Re-exported for `get_type_hints`.
 from licraft.client.license_terms import encode_options
 from licraft.errors import ClientError, InvalidRequest, NotAuthorized
@@ -436,6 +447,68 @@ class AsyncAdminMethods(ABC):
             "POST", path, NamedUserChange, NamedUserRequest(user)
         )
 
+    async def sites(self, index: int = 0) -> SiteList:
+        """List the sites that lease seats from this pool, and what cannot be used at sites."""
+        from licraft.schema.site_status import SiteList
+
+        return await self._send_request("GET", with_log_index("/v1/sites", index), SiteList)
+
+    async def site(self, name: str, index: int = 0) -> SiteView:
+        """Return the state, seats and limits of one of this pool's sites."""
+        from licraft.schema.site_status import SiteView
+
+        path = with_log_index(build_path("sites", name), index)
+        return await self._send_request("GET", path, SiteView)
+
+    async def add_site(self, name: str, settings: SiteSettings | None = None) -> SiteFile:
+        """Add a site, and return what its pool passes to `join_parent`. That contains a secret."""
+        from licraft.schema.sites import SiteFile, SiteSettings
+
+        path = build_path("sites", name)
+        return await self._send_mutating_request("POST", path, SiteFile, settings or SiteSettings())
+
+    async def set_site_limits(self, name: str, settings: SiteSettings) -> SiteChange:
+        """Replace a site's floor, cap and lease time for the features that `settings` names."""
+        return await self._change_site("PUT", build_path("sites", name, "limits"), settings)
+
+    async def revoke_site(self, name: str) -> SiteChange:
+        """Revoke a site's credential. Its seats come back when their lease ends."""
+        return await self._change_site("DELETE", build_path("sites", name, "credential"))
+
+    async def write_off_site(self, name: str, *, earlier: bool = False) -> SiteChange:
+        """Free a lost site's seats now. If it still runs, it can use them until its lease ends.
+
+        With `earlier`, free only the seats of the pools that were this site before.
+        """
+        from licraft.schema.sites import SiteWriteOff
+
+        path = build_path("sites", name, "write-off")
+        return await self._change_site("POST", path, SiteWriteOff(earlier))
+
+    async def remove_site(self, name: str) -> SiteChange:
+        """Remove a site that holds no seats."""
+        return await self._change_site("DELETE", build_path("sites", name))
+
+    async def join_parent(self, file: SiteFile) -> SiteChange:
+        """Make this pool the site that `file` describes, or change how it reaches its parent."""
+        return await self._change_site("PUT", "/v1/parent", file)
+
+    async def parent(self, index: int = 0) -> ParentView:
+        """Return this site's connection to its parent pool, and its leased seats.
+
+        Raises Denied with code `not_found` if the pool is not a site.
+        """
+        from licraft.schema.site_status import ParentView
+
+        return await self._send_request("GET", with_log_index("/v1/parent", index), ParentView)
+
+    async def _change_site(
+        self, method: str, path: str, request: msgspec.Struct | None = None
+    ) -> SiteChange:
+        from licraft.schema.sites import SiteChange
+
+        return await self._send_mutating_request(method, path, SiteChange, request)
+
     async def lead(self, server: str) -> LeaderAnswer:
         """Transfer leadership to `server`, and wait until it is the leader."""
         return await self._send_mutating_request(
@@ -706,6 +779,15 @@ class AdminMethods(ABC):
     named_users = make_blocking(AsyncAdminMethods.named_users)
     add_named_user = make_blocking(AsyncAdminMethods.add_named_user)
     remove_named_user = make_blocking(AsyncAdminMethods.remove_named_user)
+    sites = make_blocking(AsyncAdminMethods.sites)
+    site = make_blocking(AsyncAdminMethods.site)
+    add_site = make_blocking(AsyncAdminMethods.add_site)
+    set_site_limits = make_blocking(AsyncAdminMethods.set_site_limits)
+    revoke_site = make_blocking(AsyncAdminMethods.revoke_site)
+    write_off_site = make_blocking(AsyncAdminMethods.write_off_site)
+    remove_site = make_blocking(AsyncAdminMethods.remove_site)
+    join_parent = make_blocking(AsyncAdminMethods.join_parent)
+    parent = make_blocking(AsyncAdminMethods.parent)
     lead = make_blocking(AsyncAdminMethods.lead)
     add_server = make_blocking(AsyncAdminMethods.add_server)
     remove_server = make_blocking(AsyncAdminMethods.remove_server)

@@ -150,6 +150,11 @@ class FeatureSeats:
         return self.desired_seats_in_service if self.is_ending_unlimited else self.deployed
 
     @property
+    def shown_withheld(self) -> int:
+        """The seats that are out of service only because of `withheld`, which can be any number."""
+        return min(self.withheld, max(0, self.desired_seats_in_service - self.deployed))
+
+    @property
     def is_removed(self) -> bool:
         """Whether the feature was removed from the license and all its seats have been returned."""
         return self.status is CodeStatus.REMOVED and not self.deployed

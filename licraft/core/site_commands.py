@@ -174,6 +174,7 @@ class BeginExchange(Command):
 
     serial: int
     error: str
+    error_code: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,13 @@ DEFAULT_LEASE_S = 72 * 3600
 MIN_LEASE_S, MAX_LEASE_S = 10, 30 * 86_400
 SITE_ID_PREFIX = "site/"
 """Starts the IDs of leased seats, and of the checkouts that gather them. Clients cannot use it."""
+_MAX_RENEW_S = 60
+_RENEWALS_PER_LEASE = 10
+
+
+def renewal_interval_s(length_s: int) -> int:
+    """Return how often a site renews its leases, the shortest of which lasts `length_s`."""
+    return min(_MAX_RENEW_S, max(1, length_s // _RENEWALS_PER_LEASE))
 
 
 @dataclass(frozen=True, slots=True)

@@ -84,6 +84,8 @@ class Uplink:
     """When that was, by the wall clocks. It is only for display."""
     error: str = ""
     """Why the last attempt to reach the parent failed, or "" if it succeeded."""
+    error_code: str = ""
+    """If there is an `error`: the code with which the parent refused, or "". Only for display."""
     catalog: Catalog = field(default_factory=Catalog)
     leases: dict[str, FeatureLease] = field(default_factory=dict)
     length_s: int = 0

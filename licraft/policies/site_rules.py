@@ -8,6 +8,7 @@ from licraft.policies.policy import Policy
 from licraft.policies.rule import MAX_SEATS, PolicyRule
 
 _SAY = "this limit is for the whole company, and a site cannot check it: use the parent pool"
+_RESERVED = "reserved seats stay in the parent pool, and are never leased to a site"
 
 
 def is_company_wide(rule: PolicyRule) -> bool:
@@ -15,6 +16,18 @@ def is_company_wide(rule: PolicyRule) -> bool:
     if rule.verb == "offline":
         return rule.time_s > 0 and (rule.seats < MAX_SEATS or rule.kept > 0)
     return rule.verb == "limit" and not (rule.each or rule.each_host)
+
+
+def list_restricting_rules(policy: Policy) -> list[tuple[PolicyRule, str]]:
+    """Return the rules whose seats are not available at sites, each with the reason.
+
+    `policy` may be the parent's, or the result of `adapt_for_site`.
+    """
+    return [
+        (rule, _RESERVED if rule.verb == "reserve" else _SAY)
+        for rule in policy.rules
+        if is_company_wide(rule) or rule.say == _SAY or (rule.verb == "reserve" and not rule.lends)
+    ]
 
 
 def adapt_for_site(policy: Policy) -> Policy:

@@ -133,7 +133,7 @@ class FeatureView(Struct):
     """`GET /v1/features/F`: the seat counts and status of one feature.
 
     `deployed` is the number of seats in service. Each is in the free pool (`free`), allocated to a
-    server, or held by the pool (`commuters`: offline, booked or leveled), so
+    server, or held by the pool (`commuters`: offline, booked, leveled or at sites), so
     `free + sum(allocated) + commuters == deployed`.
 
     If the seats are units that pay for products, `products` breaks their use down. If the feature
@@ -181,6 +181,12 @@ class FeatureView(Struct):
     by_options: list[OptionSeatsView] = []  # empty unless the codes have different options
     uncounted: bool | UnsetType = UNSET  # true if the license sets no limit, otherwise omitted
     named_users: NamedUserCounts | UnsetType = UNSET  # omitted unless the license names users
+    # These three are omitted unless the pool has sites.
+    at_sites: int | UnsetType = UNSET  # the part of `commuters` that is leased to sites
+    in_use_at_sites: int | UnsetType = UNSET  # as last reported; not a part of `in_use`
+    withheld: int | UnsetType = UNSET  # out of service after a restore, until the sites report
+    # Only at a site, where `entitled` is the leased number: the most seats that it could lease.
+    leasable: int | UnsetType = UNSET
     # The rest is omitted unless the feature has a part in a price code.
     leveled: int | UnsetType = UNSET  # the part of both `in_use` and `commuters` that groups hold
     products: list[ProductView] | UnsetType = UNSET
@@ -189,7 +195,7 @@ class FeatureView(Struct):
     @property
     def offline(self) -> int:
         """The seats that are checked out for offline use."""
-        return self.commuters - self.booked - (self.leveled or 0)
+        return self.commuters - self.booked - (self.leveled or 0) - (self.at_sites or 0)
 
 
 class FeatureList(Struct):

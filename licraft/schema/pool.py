@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from licraft.schema.licenses import LicenseView
 from licraft.schema.servers import ServerView
@@ -132,6 +132,9 @@ class PoolView(Struct):
     instances: list[PoolInstanceView] = []  # those that the pool was restored from, then its own
     removed: dict[str, int] = {}  # the last generation of each name whose removal is complete
     public_url: str = ""  # the one URL at which clients reach the pool, if it has one
+    sites: int | UnsetType = UNSET  # the number of its sites; omitted if it has none
+    site: str | UnsetType = UNSET  # only at a site: its name there
+    parent: str | UnsetType = UNSET  # only at a site: the name of its parent pool
 
 
 class SavedPool(Struct, forbid_unknown_fields=True):

@@ -30,6 +30,7 @@ from licraft.server.admin.release_own_checkouts import OwnCheckoutsHandler
 from licraft.server.admin.release_requests import ReleaseRequests
 from licraft.server.admin.request_relay import RequestRelay
 from licraft.server.admin.settings_restore import SettingsRestorer
+from licraft.server.admin.site_views import SiteViews
 from licraft.server.admin.sites import SiteHandlers
 from licraft.server.admin.usage_history import UsageHistory
 from licraft.server.admin.usage_reports import UsageReportService
@@ -340,6 +341,7 @@ class AdminComponents:
         activity: EventComponents,
         seats: SeatComponents,
         license_manager: LicenseManager,
+        leased: LeasedSeats,
         clients: ClientComponents,
     ) -> None:
         events, usage_log = activity.stream, activity.usage_log
@@ -376,6 +378,7 @@ class AdminComponents:
             self.health,
             pool_held,
             products,
+            leased,
         )
         self.subscriptions = EventSubscriptions(events, lambda: lease.stopping)
         self.changes = changes = AdminChangeHandlers(
@@ -413,4 +416,5 @@ class AdminComponents:
         self.process_control = ProcessControl(context, lease, changes)
         self.named_users = NamedUserHandlers(context, views, changes)
         self.sites = SiteHandlers(context, changes)
+        self.site_views = SiteViews(context, grants, rules, leased)
         self.administrators = AdministratorRegistry(context, changes)

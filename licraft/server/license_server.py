@@ -144,7 +144,7 @@ class LicenseServer:
         self.sites = SiteComponents(context, lease, grants, license_manager, leased, clients)
         self.access_rules = rules = clients.access_rules
         self.admin = admin = AdminComponents(
-            context, lease, self._time, activity, seats, license_manager, clients
+            context, lease, self._time, activity, seats, license_manager, leased, clients
         )
 
         self.leader = LeaderDuties(context, lease, seats.lender)

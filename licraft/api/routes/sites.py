@@ -6,8 +6,9 @@ from typing import Any
 
 from licraft.api.access import AccessLevel
 from licraft.api.route_declaration import Parameter, Route, RouteWithBody
-from licraft.api.routes.common import NOT_COMMITTED, UNAVAILABLE
+from licraft.api.routes.common import INDEX, NOT_COMMITTED, UNAVAILABLE, wrap_with_log_index_wait
 from licraft.core.command_outcomes import DenialCode
+from licraft.schema.site_status import ParentView, SiteList, SiteView
 from licraft.schema.sites import (
     SiteChange,
     SiteFile,
@@ -21,6 +22,7 @@ from licraft.schema.sites import (
 SITE = Parameter("name", "path", SiteName, "The site's name", "lyon")
 _REFUSED = {409: (DenialCode.INVALID_REQUEST,), **NOT_COMMITTED}
 _UNKNOWN_OR_REFUSED = {404: (DenialCode.NOT_FOUND,), **_REFUSED}
+_BEHIND = {503: (DenialCode.NO_QUORUM,)}
 SITE_PROBLEMS = {
     403: (DenialCode.NOT_AUTHORIZED,),
     409: (DenialCode.STALE_SEQUENCE, DenialCode.SUPERSEDED),
@@ -28,6 +30,41 @@ SITE_PROBLEMS = {
 }
 
 ROUTES: tuple[Route, ...] = (
+    Route(
+        name="sites",
+        method="GET",
+        path="/v1/sites",
+        access=AccessLevel.ANY,
+        summary="List the sites and their seats, and what cannot be used at sites",
+        handler=wrap_with_log_index_wait(lambda server, _: server.admin.site_views.list_sites()),
+        responses={200: SiteList},
+        problems=_BEHIND,
+        parameters=(INDEX,),
+    ),
+    Route(
+        name="site",
+        method="GET",
+        path="/v1/sites/{name}",
+        access=AccessLevel.ANY,
+        summary="Get a site's state, seats and limits",
+        handler=wrap_with_log_index_wait(
+            lambda server, parameters: server.admin.site_views.get_site(parameters["name"])
+        ),
+        responses={200: SiteView},
+        problems={404: (DenialCode.NOT_FOUND,), **_BEHIND},
+        parameters=(SITE, INDEX),
+    ),
+    Route(
+        name="parent",
+        method="GET",
+        path="/v1/parent",
+        access=AccessLevel.ANY,
+        summary="Get this site's connection to its parent pool, and its leased seats",
+        handler=wrap_with_log_index_wait(lambda server, _: server.admin.site_views.get_parent()),
+        responses={200: ParentView},
+        problems={404: (DenialCode.NOT_FOUND,), **_BEHIND},
+        parameters=(INDEX,),
+    ),
     RouteWithBody(
         name="add_site",
         method="POST",
@@ -126,7 +163,42 @@ ROUTES: tuple[Route, ...] = (
 )
 
 _KEY, _SIGNATURE = "k" * 43, "s" * 86
+_LEASE = {
+    "state": "connected",
+    "last_contact": "2026-11-21T12:00:00Z",
+    "features": [
+        {
+            "feature": "cad",
+            "leased": 25,
+            "in_use": 18,
+            "until": "2026-11-24T12:00:00Z",
+            "ends_in": 259180,
+            "floor": 5,
+            "cap": 50,
+            "lease": 259200,
+        }
+    ],
+    "defaults": {"lease": 259200},
+    "limits": {"cad": {"floor": 5, "cap": 50}},
+}
+_RESTRICTIONS = [{"feature": "cam", "reason": "its named users are counted by the parent pool"}]
 EXAMPLES: dict[str, Any] = {
+    "SiteView": {"name": "lyon", **_LEASE},
+    "SiteList": {
+        "sites": [{"name": "lyon", **_LEASE}],
+        "restrictions": _RESTRICTIONS,
+        "index": 812,
+    },
+    "ParentView": {
+        "site": "lyon",
+        "parent": "acme",
+        "error": "",
+        "urls": ["https://alpha:7700"],
+        "proxy": "",
+        **_LEASE,
+        "restrictions": _RESTRICTIONS,
+        "index": 97,
+    },
     "SiteSettings": {"defaults": {"lease": 259200}, "features": {"cad": {"floor": 5, "cap": 50}}},
     "SiteFile": {
         "site": "lyon",

@@ -65,6 +65,7 @@ def begin_exchange(state: PoolState, command: BeginExchange, events: list[Event]
     if uplink is None or command.serial != uplink.serial + 1:
         return NO_EFFECT
     uplink.serial, uplink.error = command.serial, command.error
+    uplink.error_code = command.error_code
     return DONE
 
 

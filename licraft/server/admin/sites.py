@@ -19,6 +19,7 @@ from licraft.core.uplink import ParentConnection
 from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteChange, SiteFile, SiteSettings, SiteWriteOff
 from licraft.server.admin.change_handlers import AdminChangeHandlers
+from licraft.server.admin.site_views import unknown_site_error
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.sites.messages import certificate_text
@@ -97,8 +98,7 @@ class SiteHandlers:
         if outcome.effect is CommandEffect.DONE:
             return SiteChange(name, state.index, outcome.count)
         if outcome.code == DenialCode.NOT_FOUND:
-            known = ", ".join(sorted(state.sites)[:20]) or "none"
-            return Problem(404, outcome.code, f"no site {name!r} in this pool; it has {known}")
+            return unknown_site_error(state, name)
         if outcome.code == DenialCode.LIMIT_REACHED:
             refusal = f"a pool can have at most {MAX_SITES} sites"
         return Problem(409, DenialCode.INVALID_REQUEST, refusal)

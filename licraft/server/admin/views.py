@@ -51,6 +51,7 @@ from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
 from licraft.server.health.checks import HealthChecks
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.terms import COUNTING_MIN_VERSION
 from licraft.server.seats.grants import GrantManager
@@ -85,6 +86,7 @@ class PoolViews:
         trouble: HealthChecks,
         kept: IdleReservedSeatCounter,
         products: ProductViews,
+        leased: LeasedSeats,
     ) -> None:
         self.products = products
         self._context = context
@@ -95,6 +97,7 @@ class PoolViews:
         self._answers = answers
         self._trouble = trouble
         self._kept = kept
+        self._leased = leased
 
     async def wait_for_index(self, index: int) -> Problem | None:
         """Wait until this server has applied the Raft log up to `index`.
@@ -182,6 +185,9 @@ class PoolViews:
                 for each in state.instances
             ],
             public_url=self._context.reloadable.public_url,
+            sites=len(state.sites) or UNSET,
+            site=state.uplink.connection.site if state.uplink else UNSET,
+            parent=state.uplink.connection.parent if state.uplink else UNSET,
         )
 
     def _count_unlimited_seats_held(self, server: ServerState, features: list[FeatureSeats]) -> int:
@@ -271,6 +277,7 @@ class PoolViews:
         products = self.products.list_products(seats.feature)
         deployed = seats.free + seats.commuters + sum(view.allocated for view in servers.values())
         over = max(0, deployed - seats.desired_seats_in_service)
+        sites = self._kept.seats_at_sites() if state.sites else None
         return FeatureView(
             feature=seats.feature,
             version=seats.version,
@@ -315,6 +322,10 @@ class PoolViews:
             by_options=self._build_option_views(seats.feature),
             uncounted=seats.is_unlimited or UNSET,
             named_users=self.count_named_users(seats.feature),
+            at_sites=sites.leased[seats.feature] if sites else UNSET,
+            in_use_at_sites=sites.in_use[seats.feature] if sites else UNSET,
+            withheld=seats.shown_withheld if sites else UNSET,
+            leasable=self._leased.most_seats(seats.feature) if state.uplink else UNSET,
             leveled=seats.leveled if products else UNSET,
             products=products or UNSET,
             prices=self.products.list_prices(seats.feature) or UNSET,

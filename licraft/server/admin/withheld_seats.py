@@ -10,6 +10,7 @@ from licraft.core.quota import share_counter
 from licraft.schema.policies import RuleList, RuleView
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.consensus.replicated_state import ReplicatedState
+from licraft.server.sites.status import sum_site_seats
 from licraft.util.memoization import memoize_by
 
 MAX_RULES_LISTED = 100
@@ -25,6 +26,10 @@ class IdleReservedSeatCounter:
             lambda: count_idle_held_seats(replicated.state.kept, HoldPurpose.BOOKING),
             key=lambda: replicated.state.index,
         )
+        self.seats_at_sites = memoize_by(
+            lambda: sum_site_seats(replicated.state), key=lambda: replicated.state.index
+        )
+        """Returns the seats that are leased to sites, and those that are in use there."""
 
     def idle_booked_seats(self, feature: str) -> int:
         """Return the number of seats that batch jobs have booked but are not using."""

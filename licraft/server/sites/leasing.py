@@ -14,7 +14,7 @@ from licraft.core.license import CodeStatus
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.sites import is_newer_request
 from licraft.core.site_commands import RenewedSeats, RenewSite
-from licraft.core.sites import Site, resolve_limits
+from licraft.core.sites import Site, renewal_interval_s, resolve_limits
 from licraft.core.uplink import FeatureLease
 from licraft.schema.problems import Problem
 from licraft.server.checkout.responses import ResponseBuilder
@@ -35,8 +35,6 @@ from licraft.server.sites.queueing import SiteQueue
 
 _DAY_S = 86_400
 _NO_SEATS = FeatureReport()
-_MAX_RENEW_S = 60
-_RENEWALS_PER_LEASE = 10
 _GATHER_S = 3.0
 """How long an answer waits for more seats. Those that come later are in the next answer."""
 _COMMIT_S = 4.0
@@ -184,7 +182,7 @@ class SiteLeasing:
         answer = LeaseAnswer(
             leases,
             default_s,
-            min(_MAX_RENEW_S, max(1, min(filter(None, lengths)) // _RENEWALS_PER_LEASE)),
+            renewal_interval_s(min(filter(None, lengths))),
             self._sign_delegation(key, catalog, max(lengths)),
             [feature for feature in leases if self._demand.is_short(feature)],
             [feature for feature in leases if self._demand.is_scarce(feature)],

@@ -77,7 +77,7 @@ class ParentLink:
         self._renew_at_s = self._not_before_s = 0.0
         self._renew_s = _LAST_RETRY_S
         self._failures = 0
-        self._error = ""
+        self._error = self._error_code = ""
         self._answered = 0
         """The serial number of the last request that was answered, unless one has failed since."""
         self._short: list[str] = []
@@ -95,6 +95,7 @@ class ParentLink:
         now = context.now()
         if not self._is_leading:
             self._is_leading, self._error, self._answered = True, uplink.error, 0
+            self._error_code = uplink.error_code
         if context.tasks.is_running(_EXCHANGE_TASK) or now < self._not_before_s:
             return
         is_due = now >= self._renew_at_s or self._answered != uplink.serial or not uplink.accepted
@@ -135,14 +136,14 @@ class ParentLink:
         except ParentChanged:
             pass
         except ParentError as fault:
-            pause_s = self._record_failure(str(fault))
+            pause_s = self._record_failure(str(fault), fault.code)
         except TooLarge as fault:
             pause_s = self._record_failure(f"the parent's license or policy is too large: {fault}")
         except ProposalError:
             pause_s = _FIRST_RETRY_S
         self._not_before_s = self._context.now() + pause_s
 
-    def _record_failure(self, error: str) -> float:
+    def _record_failure(self, error: str, code: str = "") -> float:
         """Count a failed request, and return the pause before the next one."""
         self._failures += 1
         rounds, rest = divmod(self._failures, len(self._leased.uplink.connection.urls))
@@ -150,7 +151,7 @@ class ParentLink:
             return _PAUSE_S  # Another of the parent's servers is next.
         if not self._error:
             log.warning("no contact with the parent pool: %s", error)
-        self._error = error
+        self._error, self._error_code = error, code
         return min(_FIRST_RETRY_S * 2 ** min(rounds - 1, 10), _LAST_RETRY_S, self._renew_s)
 
     async def _retire_seats(self, seats: dict[str, dict[str, int]]) -> None:
@@ -165,7 +166,7 @@ class ParentLink:
 
     async def _exchange(self) -> None:
         serial = self._leased.uplink.serial + 1
-        if not await self._commit(BeginExchange(serial, self._error)):
+        if not await self._commit(BeginExchange(serial, self._error, self._error_code)):
             return
         uplink = self._leased.uplink
         if not is_awaited(uplink, serial):

@@ -25,6 +25,11 @@ _MAX_ERROR_CHARS = 300
 class ParentError(LicraftError):
     """A call to the parent had no usable answer. It may or may not have taken effect."""
 
+    def __init__(self, message: str, code: str = "") -> None:
+        super().__init__(message)
+        self.code = code
+        """The denial code, if the parent refused the call."""
+
 
 class ParentChanged(ParentError):
     """The parent did nothing, because the request did not name its instance. Send a new one."""
@@ -80,7 +85,8 @@ class ParentClient:
             answer = _read_reply(*response, link.parent_key, signature, answer_type)
         except ParentError as fault:
             self._place = place + 1 if place == self._place else self._place
-            raise ParentError(to_safe_line(f"{url}: {fault}")[:_MAX_ERROR_CHARS]) from None
+            message_text = to_safe_line(f"{url}: {fault}")[:_MAX_ERROR_CHARS]
+            raise ParentError(message_text, fault.code[:_MAX_ERROR_CHARS]) from None
         if isinstance(answer, WrongInstance):
             self._parent_instance = answer.parent_instance
             raise ParentChanged("the parent pool has been restored")
@@ -109,7 +115,8 @@ def _read_reply(
 ) -> AnswerT | WrongInstance:
     try:
         if status != 200:
-            raise ParentError(msgspec.json.decode(body, type=Problem).detail)
+            problem = msgspec.json.decode(body, type=Problem)
+            raise ParentError(problem.detail, problem.code)
         reply = msgspec.json.decode(body, type=SiteReply)
         if not is_signed_by(parent_key, reply_text(signature, reply.body), reply.signature):
             raise ParentError("the answer is not signed by the parent pool's key")
