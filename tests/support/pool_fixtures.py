@@ -17,8 +17,11 @@ _open_pools: list[ServerPool] = []
 def _start_pool(
     directory: Path, counts: dict[str, int] | None, options: dict[str, Any]
 ) -> ServerPool:
+    https = options.pop("https", False)
     pool = ServerPool(directory, **options)
     _open_pools.append(pool)
+    if https:
+        pool.enable_https()
     pool.start()
     pool.wait_ready()
     if counts:
