@@ -10,12 +10,15 @@ from collections.abc import Sequence
 
 from licraft.cli.common.messages import is_stderr_terminal, print_message
 
-_ALWAYS_REMIND = ("server add", "server remove", "server certificate")
-"""After these commands, an older backup would restore a pool that does not match the machines."""
+_ALWAYS_REMIND = (
+    *("server add", "server remove", "server certificate"),
+    *("site add", "site set", "site revoke", "site remove"),
+)
+"""After these commands, an older backup would not match the machines or the sites."""
 
 _REMIND_IF_INTERACTIVE = (
     *("deploy", "pool set", "license install", "license add-code", "policy install"),
-    *("seats distribute", "seats add", "seats retire", "seats borrowing"),
+    *("seats distribute", "seats add", "seats retire", "seats borrowing", "site join"),
 )
 """These changes can be repeated after a restore, and scripts make them routinely."""
 

@@ -58,6 +58,7 @@ HELP_SECTIONS = {
         "run": "Run one license server in the foreground.",
         "kubernetes": "Start and scale the pods of the Helm chart.",
         "server": "List, add, drain and remove license servers.",
+        "site": "Connect offices that keep working when their link is down.",
         "pool": "Configure, back up and restore a pool.",
         "renew": "Renew the pool's certificates, or replace its CA.",
         "token": "Rotate and revoke the pool's access tokens.",

@@ -78,6 +78,8 @@ class Uplink:
     connection: ParentConnection
     serial: int = 0
     """The serial number of the latest request. Each attempt has a new one."""
+    joined: int = 0
+    """Only requests with a higher serial number were sent over the current `connection`."""
     accepted: int = 0
     """The serial number of the request whose answer is in effect, or 0."""
     accepted_at_s: int = 0

@@ -96,3 +96,4 @@ class ParentView(Struct):
     limits: dict[str, SiteLimitsBody] = {}
     restrictions: list[SiteRestriction] = []
     index: int = 0
+    verified: bool = False  # whether the parent has answered since the last `PUT /v1/parent`

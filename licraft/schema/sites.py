@@ -10,7 +10,8 @@ from licraft.schema.fields import MAX_COUNT, Name
 
 MAX_SITE_MESSAGE_BYTES = 1024 * 1024
 
-SiteName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$(?!\n)")]
+SITE_NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$(?!\n)"
+SiteName = Annotated[str, Meta(pattern=SITE_NAME_PATTERN)]
 _PublicKey = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_-]{43}$(?!\n)")]
 _Signature = Annotated[str, Meta(pattern=r"^[A-Za-z0-9_-]{86}$(?!\n)")]
 _Url = Annotated[str, Meta(max_length=512, pattern=r"^https?://[!-~]+$(?!\n)")]

@@ -40,6 +40,7 @@ def join_parent(state: PoolState, command: JoinParent, events: list[Event]) -> C
         return refused_outcome(DenialCode.INVALID_REQUEST)
     # An answer to an earlier request might come from the previous parent.
     uplink.connection, uplink.serial, uplink.error = new, uplink.serial + 1, ""
+    uplink.joined = uplink.serial
     events.append(SiteChanged(new.site))
     return DONE
 

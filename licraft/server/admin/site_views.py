@@ -106,6 +106,7 @@ class SiteViews:
             limits={name: _build_limits_body(each) for name, each in limits.items() if name},
             restrictions=self._list_restrictions(uplink.catalog.refused),
             index=state.index,
+            verified=uplink.accepted > uplink.joined,
         )
 
     def _list_leased_features(self) -> list[SiteFeatureView]:

@@ -1,0 +1,200 @@
+"""`licraft site`: the command group, and the commands with which a parent changes its sites."""
+
+from __future__ import annotations
+
+import re
+from urllib.parse import urlsplit
+
+import click
+from msgspec.structs import replace
+
+from licraft.cli.common.confirmation import require_confirmation, yes_option
+from licraft.cli.common.errors import CommandError
+from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.output import format_seats, join_names, print_message, wrap_to_terminal
+from licraft.cli.common.site_summary import describe_site, format_local_time
+from licraft.cli.site.join import join
+from licraft.cli.site.limit_options import (
+    LimitChanges,
+    apply_changes,
+    find_ineffective_limits,
+    limit_options,
+)
+from licraft.cli.site.listing import list_, print_site, show
+from licraft.cli.site.site_file import format_site_file, read_ca_certificates
+from licraft.config.addresses import is_loopback
+from licraft.schema.site_status import SiteView
+from licraft.schema.sites import SITE_NAME_PATTERN, SiteLimitsBody
+
+
+@click.group(commands=[join, list_, show])
+def site() -> None:
+    """Connect offices that keep working when their link is down.
+
+    A site is a pool without a license file, which leases seats from a parent pool as it needs
+    them. Run `join` against the site's pool, `show` against either, and the other commands against
+    the parent.
+
+    \b
+    licraft site add lyon --lease 72h > lyon.site
+    licraft site join lyon.site --server http://lyon1:7700
+    """
+
+
+def _validate_name(_context: click.Context, _parameter: click.Parameter, name: str) -> str:
+    if not re.match(SITE_NAME_PATTERN, name):
+        raise click.BadParameter(
+            f"{name!r}: use at most 63 ASCII letters, digits and . _ -, a letter or digit first"
+        )
+    return name
+
+
+_name_argument = click.argument("name", callback=_validate_name)
+
+
+@site.command()
+@_name_argument
+@limit_options
+@pool_options
+def add(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
+    """Add a site, and print the file with which it joins (administrator).
+
+    The file has the site's credential, this pool's addresses, and the CA certificates from --ca.
+    It cannot be printed again. For a revoked site, this creates a new credential.
+
+    A limit without a feature is the default for each feature. Repeat an option for more features.
+
+    \b
+    licraft site add lyon --lease 72h > lyon.site
+    licraft site add lyon --floor cad=10 --cap cad=50 --cap 5 > lyon.site
+    """
+    ca = "" if pool.ca is None else read_ca_certificates(pool.ca)
+    with pool.create_client() as client:
+        features = client.features()
+        before = next((_limits_of(each) for each in client.sites().sites if each.name == name), {})
+        settings = apply_changes(changes, before)
+        file = replace(client.add_site(name, settings), ca=ca)
+    pool.print_result(file, format_site_file(file))
+    limits = before | settings.features | ({"": settings.defaults} if settings.defaults else {})
+    for warning in find_ineffective_limits(changes, limits, features):
+        print_message(warning)
+    print_message(
+        f"added the site {name}. Keep its file secret, and run `licraft site join FILE` against "
+        "the site's pool"
+    )
+    if all(is_loopback(urlsplit(url).hostname or "") for url in file.urls):
+        print_message(f"{file.urls[0]} is a local address: on other machines, add --parent URL")
+
+
+def _limits_of(found: SiteView) -> dict[str, SiteLimitsBody]:
+    return found.limits | {"": found.defaults}
+
+
+@site.command("set")
+@_name_argument
+@limit_options
+@pool_options
+def set_(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
+    """Change a site's floors, caps and lease times (administrator).
+
+    Only the limits that you name change. The value `default` removes a limit. A site applies new
+    limits at its next contact, and nobody loses a seat under a lower cap.
+
+    \b
+    licraft site set lyon --floor cad=10 --lease 7d
+    licraft site set lyon --cap cad=default
+    """
+    if not changes:
+        raise click.UsageError("nothing to change: give --floor, --cap or --lease")
+    with pool.create_client() as client:
+        settings = apply_changes(changes, _limits_of(client.site(name)))
+        found = client.site(name, client.set_site_limits(name, settings).index)
+        features = client.features()
+    print_site(pool, found)
+    for warning in find_ineffective_limits(changes, _limits_of(found), features):
+        print_message(warning)
+
+
+@site.command()
+@_name_argument
+@pool_options
+def revoke(pool: PoolOptions, name: str) -> None:
+    """Revoke a site's credential (administrator).
+
+    The site gets no more seats and no renewals. It can use the seats that it has until their lease
+    ends, and only then do they come back. `licraft site add` gives the site a new credential.
+
+    \b
+    licraft site revoke lyon
+    """
+    with pool.create_client() as client:
+        change = client.revoke_site(name)
+        found = client.site(name, change.index)
+    pool.print_result(change, wrap_to_terminal(describe_site(found)))
+
+
+@site.command("write-off")
+@_name_argument
+@click.option(
+    "--earlier",
+    is_flag=True,
+    help="Only the seats of the pool that was this site before it was restored or rebuilt.",
+)
+@yes_option
+@pool_options
+def write_off(pool: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
+    """Free the seats of a lost site before its lease ends (administrator).
+
+    Do this only if the site's servers are destroyed, or will stay off. If they are only cut off,
+    they go on granting the seats until the lease ends, and more seats can be in use than are
+    licensed. Without a write-off, the seats come back by themselves at the end of the lease.
+
+    A write-off is recorded in the audit log. A vendor can forbid it.
+
+    \b
+    licraft site write-off lyon
+    """
+    with pool.create_client() as client:
+        risk = _describe_risk(client.site(name), earlier)
+        print_message(risk)
+        if not yes:
+            require_confirmation("Write off these seats?")
+        change = client.write_off_site(name, earlier=earlier)
+    pool.print_result(change, f"wrote off {format_seats(change.freed)} of the site {name}")
+
+
+def _describe_risk(found: SiteView, earlier: bool) -> str:
+    """Say what a write-off frees and risks. Raise CommandError if there is nothing to free."""
+    seats, ends = [], [found.withheld_until]
+    for each in found.features:
+        if count := each.earlier + (0 if earlier else each.leased):
+            seats.append(f"{count} {each.feature}")
+            ends += [each.earlier_until, None if earlier else each.until]
+    if found.withheld_until and not (earlier and found.state == "unreported"):
+        seats.append("the seats withheld since the restore")
+    whose = f"the earlier pool of {found.name}" if earlier else found.name
+    if not seats:
+        raise CommandError(f"nothing to write off: {whose} holds no seats")
+    until = format_local_time(max(filter(None, ends), default=None))
+    running = "is connected, so" if found.state == "connected" and not earlier else ""
+    return (
+        f"this frees {join_names(seats)}. "
+        + (f"But {whose} {running}" if running else f"If {whose} is still running,")
+        + f" it can use these seats until {until}, and usage can then exceed the license"
+    )
+
+
+@site.command()
+@_name_argument
+@pool_options
+def remove(pool: PoolOptions, name: str) -> None:
+    """Remove a site that holds no seats, with its limits and credential (administrator).
+
+    To close a site, first set its caps to 0. It returns each seat when its holder has finished.
+
+    \b
+    licraft site remove lyon
+    """
+    with pool.create_client() as client:
+        change = client.remove_site(name)
+    pool.print_result(change, f"removed the site {name}")

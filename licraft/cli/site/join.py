@@ -1,0 +1,136 @@
+"""`licraft site join`: make a pool a site, or change how it reaches its parent."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import click
+from msgspec.structs import replace
+
+from licraft.cli.common.errors import NOT_AUTHORIZED, OK, UNAVAILABLE
+from licraft.cli.common.options import PoolOptions, pool_options
+from licraft.cli.common.output import join_names, print_json, print_message, wrap_to_terminal
+from licraft.cli.common.param_types import DurationParam
+from licraft.cli.common.site_summary import describe_parent
+from licraft.cli.site.site_file import read_ca_certificates, read_site_file
+from licraft.client import Client, server_urls
+from licraft.client.proxy import resolve_proxy
+from licraft.schema.site_status import ParentView
+
+FIRST_LEASE_WAIT_S = 15.0
+_FLOOR_WAIT_S = 3.0
+_POLL_S = 0.1
+_REFUSED = ("revoked", "superseded")
+
+
+@click.command()
+@click.argument("file")
+@click.option(
+    "--parent",
+    "parents",
+    metavar="URL",
+    multiple=True,
+    help="A server of the parent, as the site reaches it; repeat for more. Default: as in FILE.",
+)
+@click.option(
+    "--parent-ca",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    help="The CA certificates (PEM) of the parent's https servers. Default: those in FILE.",
+)
+@click.option("--proxy", metavar="URL", help="Reach the parent through this HTTP proxy.")
+@click.option(
+    "--wait",
+    "wait_s",
+    type=DurationParam(),
+    default=FIRST_LEASE_WAIT_S,
+    metavar="TIME",
+    help="Wait up to this long for the parent's answer; default: 15s. With 0, do not wait.",
+)
+@pool_options
+def join(
+    pool: PoolOptions,
+    file: str,
+    parents: tuple[str, ...],
+    parent_ca: Path | None,
+    proxy: str | None,
+    wait_s: float,
+) -> int:
+    """Make this pool a site of a parent pool (administrator).
+
+    Run this against the site's pool, which must be new: without a license or a policy. FILE is the
+    output of `licraft site add`, or - for standard input.
+
+    Run it again to change the parent's address, its CA or the proxy. Options that you leave out go
+    back to what FILE says. Nobody loses a seat.
+
+    The exit status is 3 if the parent does not answer in time, and 5 if it refuses the site. The
+    site keeps trying in either case.
+
+    \b
+    licraft site join lyon.site
+    licraft site join lyon.site --parent https://licenses.example.com --proxy http://proxy:3128
+    """
+    site = read_site_file(file)
+    if parents:
+        site = replace(site, urls=list(server_urls(",".join(parents))))
+    if parent_ca is not None:
+        site = replace(site, ca=read_ca_certificates(parent_ca))
+    if proxy is not None:
+        resolve_proxy(proxy)
+        site = replace(site, proxy=proxy.strip())
+    with pool.create_client() as client:
+        link = wait_for_lease(client, client.join_parent(site).index, wait_s)
+        offered = [each.feature for each in client.features(link.index)]
+    if pool.as_json:
+        print_json(link)
+    elif link.verified:
+        click.echo(wrap_to_terminal(describe_parent(link)))
+        click.echo(wrap_to_terminal(f"available on demand: {join_names(offered) or 'nothing yet'}"))
+    else:
+        click.echo(wrap_to_terminal(f"this pool is the site {link.site} of {link.parent}"))
+    if link.restrictions:
+        print_message("some features or users are refused at sites: see `licraft site show`")
+    if link.verified or not wait_s:
+        return OK
+    print_message(explain_missing_lease(link))
+    return NOT_AUTHORIZED if link.state in _REFUSED else UNAVAILABLE
+
+
+def wait_for_lease(client: Client, index: int, wait_s: float) -> ParentView:
+    """Wait for the parent's answer after the change `index`, and briefly for the floors' seats."""
+    link = _poll(client, index, wait_s, lambda link: link.verified or link.state in _REFUSED)
+    if not link.verified:
+        return link
+    return _poll(client, link.index, min(wait_s, _FLOOR_WAIT_S), _has_floors)
+
+
+def _has_floors(link: ParentView) -> bool:
+    if link.defaults.floor and not link.features:
+        return False
+    return all(each.uncounted or each.leased >= each.floor for each in link.features)
+
+
+def _poll(
+    client: Client, index: int, wait_s: float, is_done: Callable[[ParentView], bool]
+) -> ParentView:
+    deadline_s = time.monotonic() + wait_s
+    while not is_done(link := client.parent(index)) and time.monotonic() < deadline_s:
+        time.sleep(_POLL_S)  # The site's leader talks to the parent in the background.
+    return link
+
+
+def explain_missing_lease(link: ParentView) -> str:
+    """Say why the parent has not given the site a lease, and what to do."""
+    why = link.error or f"no response from {join_names(link.urls, 3)}"
+    if link.state in _REFUSED:
+        return (
+            f"the parent refuses this site: {why}. Get a new file with `licraft site add "
+            f"{link.site}` at the parent, and join with that"
+        )
+    return (
+        f"no lease from the parent yet: {why}. The site keeps trying, and `licraft status` shows "
+        "the result. To correct the connection, run `licraft site join` with --parent, "
+        "--parent-ca or --proxy"
+    )
