@@ -81,8 +81,11 @@ from licraft.core.commands import (
 from licraft.core.license import LicenseCode, LicenseFile
 from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser
 from licraft.core.policy import PolicyFile
+from licraft.core.rules import RULES
+from licraft.core.site_commands import AcceptLease
 from licraft.core.state import PoolState
 from licraft.core.state_version import LATEST_STATE_VERSION
+from licraft.core.uplink import NewCatalog
 from support.pools import FEATURES, NAMES, TODAY, form, noon
 from support.site_strategies import marked_codes, site_commands, site_decisions, upgrades
 
@@ -235,6 +238,10 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     **{kind: st.builds(kind) for kind in (KeepBooking, ChangeBooking, EndBooking)},
     **{kind: st.builds(kind) for kind in (LendBooked, ReturnBooked)},
     **{kind: st.builds(kind, texts, texts) for kind in (AssignUser, RecordFirstUse, RemoveUser)},
+    **{kind: st.builds(kind) for kind in RULES if kind.__module__.endswith(".site_commands")},
+    AcceptLease: st.builds(
+        AcceptLease, catalog=st.none() | st.builds(NewCatalog, codes=st.tuples(any_code))
+    ),
 }
 
 any_command[RemoveAuthorization] = st.builds(RemoveAuthorization, texts, texts)

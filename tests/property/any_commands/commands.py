@@ -34,6 +34,8 @@ from licraft.core.pool_held_seats import (
 from licraft.core.prices import Price, Product, ProductClaim, ProductDemand
 from licraft.core.state import PoolState, ServerState
 
+from . import site_scenes
+
 T = TypeVar("T")
 SERVERS = ("gamma", "alpha", "beta")
 FEATURES = ("cad", "old", "sim")
@@ -490,6 +492,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     site.EndBooking: lambda s: site.EndBooking(s.job, s.pick(HoldEndReason)),
     site.LendBooked: _lend,
     site.ReturnBooked: lambda s: site.ReturnBooked((step := s.lent)[2].server, step[0], step[1]),
+    **site_scenes.PLAUSIBLE,
 }
 """A generator for each command type."""
 
@@ -515,6 +518,7 @@ FREQUENT = {
         site.EndKept: 2,
     },
     core.Adopt: 4,
+    **site_scenes.FREQUENT,
     **{core.AddServer: 0.1, core.RemoveServer: 0.1, core.Drain: 0.3, core.ServerDown: 0.5},
     **{
         core.SetBorrowing: 0.2,
