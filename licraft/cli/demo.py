@@ -15,8 +15,8 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from http.client import HTTPConnection, HTTPException
@@ -28,6 +28,8 @@ import click
 from licraft.cli.common.errors import UNAVAILABLE, CommandError
 from licraft.cli.common.next_steps import licraft_shell_command
 from licraft.cli.common.param_types import CountParam, DurationParam, collect_name_value_options
+from licraft.cli.demo_sites import NAMES as SITE_NAMES
+from licraft.cli.demo_sites import DemoSite, DemoSites, has_sites, load_or_create_sites
 from licraft.cli.demo_users import choose_oversubscribed_feature, create_simulated_users, run_users
 from licraft.cli.init import LAST_PORT
 from licraft.client import Client, LicraftError
@@ -138,6 +140,18 @@ class _DemoServer:
     is_flag=True,
     help="Add simulated users who check seats out and in, and show how to try a failover.",
 )
+@click.option(
+    "--sites",
+    "with_sites",
+    is_flag=True,
+    help="Add two sites that lease seats from the pool, and show how to cut a site's link.",
+)
+@click.option(
+    "--lease",
+    type=DurationParam(10.0, 30 * 86400.0),
+    metavar="TIME",
+    help="How long a site keeps its seats while its link is cut; default: 5m.",
+)
 def demo(
     count: int | None,
     port: int | None,
@@ -147,6 +161,8 @@ def demo(
     ttl: float | None,
     as_json: bool,
     simulate: bool,
+    with_sites: bool,
+    lease: float | None,
 ) -> None:
     """Try licraft: run a complete pool on this machine.
 
@@ -155,6 +171,7 @@ def demo(
     \b
     licraft demo
     licraft demo --simulate
+    licraft demo --sites --simulate --lease 1m
     licraft demo --dir demo-pool --port 7800
     licraft demo --feature units=100 --product sim=25 --product solve=1:5,4:8
     licraft demo --servers 1 --port 0 --feature cad=3 --ttl 6s --json
@@ -163,30 +180,42 @@ def demo(
     prices = _parse_product_options(products, next(iter(licensed or SAMPLE_SEATS)))
     if simulate and ttl is None and directory is None:
         ttl = _SIMULATION_TTL_S
-    port = (
-        _find_free_base_port(count or DEFAULT_SERVERS, random.randrange(20_000, 30_000))
-        if port == 0
-        else port
-    )
+    with_sites = with_sites or (directory is not None and has_sites(directory))
+    if lease is not None and not with_sites:
+        raise click.UsageError("--lease is the length of a site's lease: add --sites")
+    if port == 0:
+        ports = (count or DEFAULT_SERVERS) + (len(SITE_NAMES) if with_sites else 0)
+        port = _find_free_base_port(ports, random.randrange(20_000, 30_000))
     with _use_given_or_temporary_directory(directory) as pool_dir, _catch_stop_signals() as stopped:
         members = _load_or_create_pool(pool_dir, count, port)
-        _require_free_ports(members)
+        next_port = max(member.settings.api.listen.port for member in members) + 1
+        sites = load_or_create_sites(pool_dir, next_port) if with_sites else []
+        everyone = [*members, *(_DemoServer(site.settings, site.config) for site in sites)]
+        _require_free_ports(everyone)
         servers: list[ChildServer] = []
         try:
-            for member in members:
+            for member in everyone:
                 servers.append(_start_demo_server(pool_dir, member, ttl))
-            _wait_until_ready(members, servers, stopped)
+            _wait_until_ready(everyone, servers, stopped)
             _install_license(pool_dir, members, licensed, prices)
-            lines = _welcome_lines(pool_dir, members, licensed, prices, kept=directory is not None)
-            welcome = (
-                [_format_json_summary(pool_dir, members, licensed)] if as_json else list(lines)
-            )
-            if simulate:
-                _run_simulation(members, servers, stopped, welcome, licensed, as_json=as_json)
-            else:
-                click.echo("\n".join(welcome))
-                sys.stdout.flush()
-                _monitor_servers(servers, stopped)
+            with DemoSites(sites, partial(click.echo, err=as_json)) as links:
+                if sites:
+                    links.connect([m.settings for m in members], int(lease) if lease else None)
+                    _wait_until_connected(links, servers[len(members) :], stopped)
+                kept = directory is not None
+                welcome = (
+                    [_format_json_summary(pool_dir, members, licensed, sites)]
+                    if as_json
+                    else list(_welcome_lines(pool_dir, members, licensed, prices, links, kept=kept))
+                )
+                if simulate:
+                    _run_simulation(
+                        members, servers, stopped, welcome, licensed, links, as_json=as_json
+                    )
+                else:
+                    click.echo("\n".join(welcome))
+                    sys.stdout.flush()
+                    _monitor_servers(servers, stopped, links.report_changes)
         except _DemoInterrupted:
             click.echo("stopping the servers")
         finally:
@@ -404,6 +433,18 @@ def _wait_until_ready(
         stop.sleep()
 
 
+def _wait_until_connected(
+    links: DemoSites, servers: Sequence[ChildServer], stop: _StopFlag
+) -> None:
+    """Wait until the sites have a lease. On failure, print their logs and raise _DemoFailed."""
+    deadline = time.monotonic() + READY_WITHIN_S
+    while not links.are_connected():
+        if time.monotonic() > deadline:
+            click.echo("\n".join(_format_log_tails(servers)), err=True)
+            raise _DemoFailed("the sites got no lease: see the last lines of their logs above")
+        stop.sleep()
+
+
 def _is_server_ready(settings: Settings) -> bool:
     http = HTTPConnection(urlsplit(settings.own_server_entry.api).netloc, timeout=1.0)
     try:
@@ -469,6 +510,7 @@ def _run_simulation(
     stop: _StopFlag,
     welcome: Sequence[str],
     licensed: Mapping[str, int],
+    links: DemoSites,
     *,
     as_json: bool,
 ) -> None:
@@ -485,7 +527,7 @@ def _run_simulation(
         example = next(iter(licensed or SAMPLE_SEATS))
         seats = dict(sorted(in_service.items(), key=lambda item: item[0] != example))
         users, oversubscribed = create_simulated_users(seats), choose_oversubscribed_feature(seats)
-        leaders = _LeaderReporter(client, servers, urls, report)
+        leaders = _LeaderReporter(client, servers[: len(members)], urls, report)
         queue = f"; {oversubscribed} is full and has a queue" if oversubscribed else ""
         intro = [f"{len(users)} simulated users are checking seats out and in{queue}"]
         intro += leaders.poll_leader_announcement()
@@ -495,8 +537,17 @@ def _run_simulation(
         else:
             # Scripts wait for the last line of the startup message, so that line stays last.
             click.echo("\n".join([*welcome[:-1], *intro, welcome[-1]]))
-        with run_users(users, urls, report):
-            _monitor_servers(servers, stop, leaders.report_change)
+
+        def report_changes() -> None:
+            leaders.report_change()
+            links.report_changes()
+
+        offices = {"": urls} | {f"{site.name}-": [site.url] for site in links.sites}
+        with ExitStack() as running:
+            for number, (prefix, office_urls) in enumerate(offices.items()):
+                local = [replace(u, host=prefix + u.host) for u in users[number :: len(offices)]]
+                running.enter_context(run_users(local, office_urls, report))
+            _monitor_servers(servers, stop, report_changes)
 
 
 class _LeaderReporter:
@@ -553,12 +604,18 @@ class _LeaderReporter:
 
 
 def _format_json_summary(
-    directory: Path, members: Sequence[_DemoServer], licensed: Mapping[str, int]
+    directory: Path,
+    members: Sequence[_DemoServer],
+    licensed: Mapping[str, int],
+    sites: Sequence[DemoSite],
 ) -> str:
-    """Return the demo's servers, features and vendor key path as one line of JSON."""
+    """Return the demo's servers, features, sites and vendor key path as one line of JSON."""
     servers = {member.settings.server: member.settings.own_server_entry.api for member in members}
     features, key = dict(licensed) or SAMPLE_SEATS, str(directory / PUBLIC_NAME)
-    return json.dumps({"servers": servers, "features": features, "vendor_key": key})
+    summary: dict[str, object] = {"servers": servers, "features": features, "vendor_key": key}
+    if sites:
+        summary["sites"] = {s.name: {"url": s.url, "cut_file": str(s.cut_file)} for s in sites}
+    return json.dumps(summary)
 
 
 def _welcome_lines(
@@ -566,6 +623,7 @@ def _welcome_lines(
     members: Sequence[_DemoServer],
     licensed: Mapping[str, int],
     prices: Mapping[str, Price],
+    links: DemoSites,
     *,
     kept: bool,
 ) -> Iterator[str]:
@@ -593,4 +651,6 @@ def _welcome_lines(
         yield f"  {licraft} why{option} {feature}"
     yield f"  {licraft} exec{option} {feature} -- sh -c 'echo working; sleep 30'"
     yield f"  curl {first}/v1/features"
+    if links.sites:
+        yield from links.welcome_lines(feature, option)
     yield "Ctrl-C stops the pool"

@@ -111,8 +111,8 @@ def run_users(
 ) -> Iterator[None]:
     """Run the simulated `users` in the background, and check in their seats on exit.
 
-    `report` is called from the background thread with one line for each failover, lost seat or
-    failed checkout.
+    `report` is called from the background thread with one line for each failover, warning, lost
+    seat or failed checkout.
     """
     stop = threading.Event()
 
@@ -145,6 +145,9 @@ async def _run_user(
     def report_for_user(text: str) -> None:
         report(f"{user.name}@{user.host} {text}")
 
+    def report_warning(seat: AsyncSeat, left_s: float) -> None:
+        report_for_user(f"is warned that the checkout of {seat.feature} ends in {left_s:.0f} s")
+
     feature, count = user.workload.feature, user.workload.seats_per_user
     failing = False
     async with AsyncClient(
@@ -152,7 +155,9 @@ async def _run_user(
     ) as client:
         for session in user.schedule(seed):
             try:
-                async with client.checkout(feature, count, wait=_MAX_WAIT_S) as seat:
+                async with client.checkout(
+                    feature, count, wait=_MAX_WAIT_S, on_ending=report_warning
+                ) as seat:
                     failing = False
                     await _hold_seat(seat, session.hold_s, report_for_user)
             except LicraftError as error:

@@ -1,0 +1,71 @@
+"""The network links of `licraft demo --sites`, which a user can cut by creating a file.
+
+A link is a TCP relay on loopback from one site to each of the parent's servers. It runs in a
+background thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+_HOST = "127.0.0.1"
+_CHUNK_BYTES = 64 * 1024
+_POLL_S = 0.1
+
+
+@contextmanager
+def run_link(ports: Sequence[int], cut_file: Path) -> Iterator[list[str]]:
+    """Yield a URL for each of the loopback `ports`, which works unless `cut_file` exists."""
+    stop = threading.Event()
+
+    async def relay_until_stopped(listeners: Sequence[socket.socket]) -> None:
+        servers = [
+            await asyncio.start_server(partial(_relay, port, cut_file), sock=listener)
+            for listener, port in zip(listeners, ports, strict=True)
+        ]
+        await asyncio.to_thread(stop.wait)
+        for server in servers:
+            server.close()
+
+    with ExitStack() as stack:
+        listeners = [stack.enter_context(socket.create_server((_HOST, 0))) for _ in ports]
+        urls = [f"http://{_HOST}:{listener.getsockname()[1]}" for listener in listeners]
+        thread = threading.Thread(
+            target=lambda: asyncio.run(relay_until_stopped(listeners)), name="demo link"
+        )
+        thread.start()
+        stack.callback(thread.join)
+        stack.callback(stop.set)
+        yield urls
+
+
+async def _relay(
+    port: int, cut_file: Path, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+) -> None:
+    """Forward one connection until either side closes it, or the link is cut."""
+    # Python 3.11 logs a traceback if a connection's task is canceled, as it is when the demo stops.
+    with suppress(OSError, asyncio.CancelledError), ExitStack() as stack:
+        stack.callback(writer.close)
+        if cut_file.exists():
+            return
+        far_reader, far_writer = await asyncio.open_connection(_HOST, port)
+        stack.callback(far_writer.close)
+        ways = (reader, far_writer), (far_reader, writer)
+        copies = [asyncio.create_task(_copy(*way)) for way in ways]
+        for copy in copies:
+            stack.callback(copy.cancel)
+        while not (cut_file.exists() or any(copy.done() for copy in copies)):
+            await asyncio.wait(copies, timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with suppress(OSError):
+        while data := await reader.read(_CHUNK_BYTES):
+            writer.write(data)
+            await writer.drain()
