@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from licraft.api.routes import usage
+from licraft.api.routes import site_fields, usage
 from licraft.schema.checkouts import HEARTBEAT_STATUSES
 
 _INT32 = 2**31
@@ -140,7 +140,7 @@ FIELD_DESCRIPTIONS = {
     "pool_waiting": "The waiting requests on all servers; null while the pool is being upgraded",
     "waiting_for": "The number of waiting requests in the pool, by wait reason",
     "denied": "The requests that were denied",
-    "commuters": "Seats held by the pool instead of a server: offline, booked and leveled seats",
+    "commuters": "Seats held by the pool instead of a server: offline, booked, leveled or at sites",
     "overdraft": "Extra seats that may be used beyond the licensed seats",
     "overdrawn": "Seats in use beyond the licensed seats",
     "versions": "The licensed versions, oldest first, if there are several",
@@ -282,6 +282,7 @@ FIELD_DESCRIPTIONS = {
 _REQUIRED_OPTIONS = "The options that the license code must have, each as NAME=VALUE"
 _DESCRIPTIONS_BY_TYPE = {
     **usage.FIELD_DESCRIPTIONS,
+    **site_fields.FIELD_DESCRIPTIONS,
     "AskNote.id": "The id of the release request",
     "Me.role": "guest (no token), client, reads or administers",
     "Me.name": "The name of the token's owner; empty for the pool's shared tokens",

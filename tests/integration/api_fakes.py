@@ -95,6 +95,8 @@ from licraft.schema.servers import (
     ServerLog,
     ServerRequest,
 )
+from licraft.schema.site_status import ParentView, SiteList, SiteView
+from licraft.schema.sites import SiteChange, SiteFile, SiteReply
 from licraft.schema.usage_report import Counting
 from licraft.server.checkout.checkout_handler import CheckoutResult
 from licraft.server.checkout.heartbeat import CheckinResult, HeartbeatsResult
@@ -180,6 +182,7 @@ class FakeLicenseServer:
             ),
             usage_backfill=SimpleNamespace(restore_part=self.restore_usage),
         )
+        self.sites = stub_component(serve_lease=SiteReply, serve_watch=SiteReply)
         self.read_barrier = SimpleNamespace(wait=lambda: asyncio.sleep(0))
         self.clients = SimpleNamespace(
             offline=SimpleNamespace(check_in=self.return_offline, iter_seats=self.offline_rows),
@@ -208,6 +211,15 @@ class FakeLicenseServer:
             ),
             named_users=stub_component(
                 list_users=NamedUsersView, assign=NamedUserChange, remove=NamedUserChange
+            ),
+            site_views=stub_component(
+                list_sites=SiteList, get_site=SiteView, get_parent=ParentView
+            ),
+            sites=stub_component(
+                add=SiteFile,
+                **dict.fromkeys(
+                    ("set_limits", "revoke", "write_off", "remove", "join"), SiteChange
+                ),
             ),
             release_requests=stub_component(create=Ask, list_active=AskList),
             self_release=stub_component(release=OwnSeat, list_own_seats=OwnSeatList),

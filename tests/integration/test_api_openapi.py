@@ -60,7 +60,10 @@ def test_document_suits_client_generators():
     fields = [(n, f, s) for n, t in schemas.items() for f, s in t.get("properties", {}).items()]
     assert [(name, field) for name, field, schema in fields if not schema["description"]] == []
     optional = set(schemas["FeatureView"]["properties"]) - set(schemas["FeatureView"]["required"])
-    assert optional == {"leveled", "products", "prices", "uncounted", "named_users"}
+    assert optional == {
+        *("leveled", "products", "prices", "uncounted", "named_users"),
+        *("at_sites", "in_use_at_sites", "withheld", "leasable"),
+    }
     assert schemas["CheckoutRequest"]["properties"]["count"]["default"] == 1
     tags = {c["operationId"]: c["tags"] for p in document["paths"].values() for c in p.values()}
     assert tags["checkout"] + tags["pool"] + tags["drain_server"] == ["client", "look", "admin"]
