@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import socket
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ def run_link(ports: Sequence[int], cut_file: Path) -> Iterator[list[str]]:
 
     async def relay_until_stopped(listeners: Sequence[socket.socket]) -> None:
         servers = [
-            await asyncio.start_server(partial(_relay, port, cut_file), sock=listener)
+            await asyncio.start_server(partial(_relay, port, cut_file.exists), sock=listener)
             for listener, port in zip(listeners, ports, strict=True)
         ]
         await asyncio.to_thread(stop.wait)
@@ -46,13 +46,16 @@ def run_link(ports: Sequence[int], cut_file: Path) -> Iterator[list[str]]:
 
 
 async def _relay(
-    port: int, cut_file: Path, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    port: int,
+    is_cut: Callable[[], bool],
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
 ) -> None:
     """Forward one connection until either side closes it, or the link is cut."""
     # Python 3.11 logs a traceback if a connection's task is canceled, as it is when the demo stops.
     with suppress(OSError, asyncio.CancelledError), ExitStack() as stack:
         stack.callback(writer.close)
-        if cut_file.exists():
+        if is_cut():
             return
         far_reader, far_writer = await asyncio.open_connection(_HOST, port)
         stack.callback(far_writer.close)
@@ -60,7 +63,7 @@ async def _relay(
         copies = [asyncio.create_task(_copy(*way)) for way in ways]
         for copy in copies:
             stack.callback(copy.cancel)
-        while not (cut_file.exists() or any(copy.done() for copy in copies)):
+        while not (is_cut() or any(copy.done() for copy in copies)):
             await asyncio.wait(copies, timeout=_POLL_S, return_when=asyncio.FIRST_COMPLETED)
 
 

@@ -1,4 +1,4 @@
-"""`licraft demo --sites`: the printed commands cut and restore a link, and seats outlast the cut."""
+"""`licraft demo --sites`: the printed commands cut and restore a link, which seats outlast."""
 
 import json
 import os
@@ -61,7 +61,7 @@ def test_simulated_users_are_warned_and_the_sites_restart_from_the_directory(tmp
         sites = json.loads(read_output().splitlines()[0])["sites"]
         for name, site in sites.items():
             with Client([site["url"]]) as client:
-                holders = wait_for(lambda: client.authorizations().authorizations, READY_S, "users")  # noqa: B023  # It is called at once.
+                holders = wait_for(lambda: client.authorizations().authorizations, READY_S, "users")
                 assert holders[0].client.host.startswith(f"{name}-")
         Path(sites["pune"]["cut_file"]).touch()
         wait_for(lambda: "site pune has no seats" in read_output(), READY_S, "the lease's end")
