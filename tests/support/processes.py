@@ -142,6 +142,7 @@ class ServerPool:
         ttl_s: float = 6.0,
         tokens: bool = True,
         on_disk: bool = False,
+        host: str = "127.0.0.1",
     ) -> None:
         """Write the pool's files. The servers' data directories are in memory if there is enough
         space.
@@ -151,7 +152,7 @@ class ServerPool:
         """
         ports = free_ports(2 * servers)
         planned = tuple(
-            PlannedServer(name, "127.0.0.1", api, peer)
+            PlannedServer(name, host, api, peer)
             for name, api, peer in zip(
                 DEFAULT_SERVER_NAMES[:servers], ports[:servers], ports[servers:], strict=True
             )
