@@ -5,8 +5,9 @@ import asyncio
 import pytest
 from support.sites import LEASE_S, TTL_S, Company, ask
 
+from licraft.core.commands import AddAllocations
 from licraft.schema.bookings import BookingRequest
-from licraft.schema.checkouts import Authorization, ClientInfo
+from licraft.schema.checkouts import Authorization, CheckoutsRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
 from licraft.schema.sites import SiteLimitsBody, SiteSettings, SiteWriteOff
 
@@ -79,6 +80,34 @@ async def test_requests_at_several_pools_are_served_in_order_and_none_sits_on_a_
             await lyon.advance(6.0)
             assert [each.done() for each in waiting] == [n <= place for n in range(3)]
             await request.result().check_in()
+
+
+async def test_alternatives_get_their_seats_from_the_parent_before_the_client_gives_up():
+    async with Company({"pro": 1, "plus": 1, "cad": 1}) as company:
+        lyon = await company.add_site()
+        for feature in ("pro", "plus"):
+            await company.hold(company.parent, feature=feature)
+        began_s = lyon.now()
+        holder = await company.hold(lyon, feature="pro", alternatives=["plus", "cad"])
+        assert holder.seat.feature == "cad"
+        assert lyon.now() - began_s < 4.0
+
+
+async def test_a_request_for_several_features_leases_them_all():
+    async with Company({"cad": 5, "sim": 5, "cam": 5}) as company:
+        lyon = await company.add_site(servers=2)
+        request = CheckoutsRequest({"cad": 5, "sim": 2, "cam": 1}, client=ClientInfo(user="ann"))
+        assert (await lyon.checkout_all("beta", request))[0] == 201
+
+
+async def test_seats_that_a_site_has_retired_stay_leased_because_it_can_add_them_again():
+    async with Company() as company:
+        lyon = await company.add_site()
+        await (await company.hold(lyon, 4)).check_in()
+        await lyon.server("alpha").proposer.submit(AddAllocations("cad", -5, ""))
+        await lyon.advance(20.0)
+        assert lyon.server("alpha").state.table.features["cad"].deployed == 0
+        assert company.leased() == 5
 
 
 async def test_seats_that_a_cut_off_site_never_heard_of_come_back_soon():

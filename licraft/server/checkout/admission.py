@@ -174,6 +174,14 @@ class AdmissionController:
             return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
         return self._build_grant_plan(request, client, seats, options, claim_id)
 
+    def count_obtainable_seats(self, feature: str) -> int:
+        """Return the most seats that are worth waiting for. A site can lease more than it has."""
+        deployed, site = (
+            self._replicated.state.table.features[feature].deployed,
+            self._responses.site,
+        )
+        return deployed if site is None else max(deployed, site.most_seats(feature))
+
     def _check_required_options(self, request: CheckoutRequest) -> Problem | None:
         """Return a denial if no license code has the options that the request names."""
         if self.codes.select_for_request(request).groups:

@@ -87,7 +87,7 @@ class AlternativeAcquirer:
             plan = self._admission.admit(choice, request.client, "", request.options)
             if not isinstance(plan, Problem) or plan.opens:
                 admitted.append(choice)
-                if choice.count <= features[choice.feature].deployed:
+                if choice.count <= self._admission.count_obtainable_seats(choice.feature):
                     possible.append(choice)
         licensed = [choice for choice in choices if choice.feature in features]
         return possible or (admitted or licensed or choices)[:1]

@@ -119,7 +119,7 @@ class MultiFeatureHandler:
         plan = self._admission.admit(part, client, options=AdmissionOptions(policy_time_s=at_s))
         if isinstance(plan, Problem):
             return plan
-        is_too_large = part.count > self._grants.state.table.features[part.feature].deployed
+        is_too_large = part.count > self._admission.count_obtainable_seats(part.feature)
         return self._admission.build_denial(DenialCode.NO_SEATS, part) if is_too_large else None
 
     def _split_by_feature(self, request: CheckoutsRequest) -> list[CheckoutRequest]:

@@ -27,6 +27,8 @@ _SEARCH_S = 2.5
 """How long a request without `wait` is held for seats that another site may have to return."""
 _SCARCE_SEARCH_S = 1.0
 """The same when the sites have returned their unused seats already."""
+_ALTERNATIVE_S, _TOTAL_S = 0.75, 4.0
+"""The time for each further alternative, and for all together. Clients give up after 5 s."""
 _LOCAL_SEARCH_S = 0.25
 """A request that has waited less may only be waiting for seats from a peer."""
 _SCAN_COST_S = 1e-4
@@ -54,6 +56,7 @@ class DemandPublisher:
         self._leased = leased
         self.attempts: dict[AcquireAttempt, CheckoutRequest | None] = {}
         """The requests in progress, each with its part that is being held, if there is one."""
+        self._held_since: dict[tuple[str, str], float] = {}
         self._scan_due_s = 0.0
         self._is_committing = False
         self._shortages: dict[str, _Shortage] = {}
@@ -75,7 +78,7 @@ class DemandPublisher:
         is_for_site = wanted is not None and bool(wanted.terms)
         if is_for_site or attempt.acquire_request.is_failover or self.attempts.get(attempt):
             return False
-        deadline_s = attempt.began_s + self._search_time_s(request)
+        deadline_s = self._find_deadline_s(attempt, self._search_time_s(request))
         if attempt.is_final_check or deadline_s <= self._context.now():
             return False
         search_s = max(deadline_s, attempt.timeouts.search_s)
@@ -83,6 +86,17 @@ class DemandPublisher:
         self.attempts[attempt] = request
         asyncio.get_running_loop().call_soon(self.tick)
         return True
+
+    def _find_deadline_s(self, attempt: AcquireAttempt, search_s: float) -> float:
+        """Return until when to hold a request, whose alternatives are tried one after another."""
+        now, key = self._context.now(), (attempt.waiter.id, attempt.waiter.client.id)
+        while self._held_since and next(iter(self._held_since.values())) < now - _TOTAL_S - 1.0:
+            del self._held_since[next(iter(self._held_since))]
+        if not search_s:
+            return now
+        began_s = self._held_since.setdefault(key, attempt.began_s)
+        deadline_s = max(began_s + search_s, attempt.began_s + _ALTERNATIVE_S)
+        return min(deadline_s, began_s + _TOTAL_S)
 
     def _search_time_s(self, request: CheckoutRequest) -> float:
         state, feature = self._context.state, request.feature

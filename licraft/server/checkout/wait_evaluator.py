@@ -134,16 +134,11 @@ class WaitEvaluator:
                     claiming = (r.count for r, way in found if r.feature == feature and way.demand)
                     plan = replace(plan, freed=plan.freed - sum(claiming))
                 total = needed[feature] = needed.get(feature, 0) + request.count
-                if total > self._count_obtainable_seats(feature):
+                if total > self._admission.count_obtainable_seats(feature):
                     whole = structs.replace(request, count=total)
                     return whole, self._admission.build_denial(DenialCode.NO_SEATS, whole)
             found.append((request, plan))
         return found
-
-    def _count_obtainable_seats(self, feature: str) -> int:
-        """Return the most seats that are worth waiting for. A site can lease more than it has."""
-        deployed, site = self._context.state.table.features[feature].deployed, self._responses.site
-        return deployed if site is None else max(deployed, site.most_seats(feature))
 
     def _assign_checkout_id(
         self, request: CheckoutRequest, attempt: AcquireAttempt

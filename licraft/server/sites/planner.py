@@ -69,9 +69,12 @@ class LeasePlanner:
             for row in server.demand:
                 demand.setdefault(row.feature, {}).setdefault(server.name, []).append(row)
         features, left_s = self._leased.features(), _list_remaining_promises(state)
+        leases = self._leased.uplink.leases
         for name, seats in state.table.features.items():
             feature = features.get(name, _NOT_OFFERED)
-            if seats.deployed or feature.limits.floor or name in demand:
+            # Leased seats that are out of service can come back without a word from the parent.
+            has_seats = seats.deployed or leases.get(name, _NO_LEASE).seats
+            if has_seats or feature.limits.floor or name in demand:
                 report = plan.reports[name] = self._report_holdings(seats, feature, left_s[name])
                 if not seats.is_unlimited or len(feature.classes) > 1:
                     self._plan_feature(plan, seats, feature, demand.get(name, {}), name in short)
