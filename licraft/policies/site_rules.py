@@ -36,13 +36,15 @@ def adapt_for_site(policy: Policy) -> Policy:
     Whoever is under a company-wide limit is refused. Reserved seats stay in the parent pool, so a
     reservation only keeps the queue priority that `lend` gives.
     """
-    denials, others = [], []
+    first, others = [], []
     for rule in policy.rules:
         if is_company_wide(rule) and rule.verb == "limit":
-            denials.append(replace(rule, verb="deny", say=_SAY))
+            first.append(replace(rule, verb="deny", say=_SAY))
         elif is_company_wide(rule):
             others.append(replace(rule, time_s=0.0, seats=MAX_SEATS, kept=0, say=_SAY))
-        elif rule.verb != "reserve" or rule.lends:
+        elif rule.verb == "reserve" and rule.lends:
+            first.append(replace(rule, verb="priority", place=1))
+        elif rule.verb != "reserve":
             others.append(rule)
-    rules = denials + others
+    rules = first + others
     return Policy(policy.number, rules, policy.errors, [], policy.zone, policy.ldap_groups)

@@ -26,7 +26,7 @@ class Proof(Struct, omit_defaults=True):
     `signature` is the pool's Ed25519 signature over the nonce, the server, the pool key and the
     granted seats. In checkout responses, `code` is a license code for the feature, which the vendor
     issued for `pool_key`. `signature` and `code` are in base64url. In heartbeat responses, `codes`
-    lists the license codes that the results refer to. `site` is reserved for later releases.
+    lists the license codes that the results refer to. `site` is set at a site (see `proof_text`).
     """
 
     pool_key: str
@@ -88,8 +88,8 @@ def proof_text(
     A server signs the newest version that the nonce shows the client to support (see
     `build_proof_nonce`).
 
-    Clients also accept a key chain with one additional link, although servers of this release never
-    produce one. In that case `Proof.site` is `SITE1.CONTENT.SIGNATURE`, where the pool's key has
+    A site signs with its own key, which adds a link to the key chain. POOL_KEY is still the parent
+    pool's key. In that case `Proof.site` is `SITE1.CONTENT.SIGNATURE`, where the pool's key has
     signed everything before the last dot. CONTENT is base64url-encoded JSON with these fields:
 
         key       the public key of a site's own server, which signs in place of the pool's key

@@ -1,6 +1,4 @@
-"""Clients accept proofs from a site server to which the pool has delegated. No pool delegates
-yet.
-"""
+"""Clients accept proofs from a site server to which the pool has delegated."""
 
 import json
 import time

@@ -1,5 +1,6 @@
 """Versions, options, prices, proofs and the policy reach a site, or are refused with the reason."""
 
+import asyncio
 from datetime import timedelta
 
 import pytest
@@ -143,6 +144,18 @@ async def test_the_parents_policy_applies_at_the_site():
         assert "whole company" in (await lyon.server("alpha").take_offline(request))[1].detail
         own = await lyon.server("alpha").admin.changes.install_policy(PolicyRequest("number: 9"))
         assert "install the policy in the pool acme" in own.detail
+
+
+async def test_a_reservation_that_is_lent_puts_its_users_first_at_the_site():
+    async with Company({"cad": 1}) as company:
+        lyon = await company.add_site()
+        await set_policy(company, "reserve: cad, for: bob, seats: 1, lend: true")
+        holder, waiting = await company.hold(lyon), []
+        for user in ("cy", "bob"):
+            waiting.append(asyncio.ensure_future(ask(lyon, user=user, wait=8.0)))
+            await lyon.advance(1.0)
+        await holder.check_in()
+        assert [type(each) for each in await asyncio.gather(*waiting)] == [Problem, Authorization]
 
 
 async def test_reserved_seats_stay_in_the_parent():

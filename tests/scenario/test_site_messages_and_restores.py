@@ -7,6 +7,8 @@ from support.sites import LEASE_S, TTL_S, Company, ask
 from licraft.core.backup import extract_backup
 from licraft.core.backup_parts import split_backup
 from licraft.core.commands import RestorePart, RestorePool
+from licraft.core.site_commands import AcceptLease
+from licraft.core.uplink import FeatureLease
 from licraft.schema.sites import SiteMessage, SiteWriteOff
 from licraft.server.consensus.pool_key import PoolKey, extract_key_seed
 from licraft.server.sites.messages import request_text
@@ -35,6 +37,20 @@ async def test_replayed_messages_are_refused_by_every_server():
                 assert (await lyon.parent_link.deliver(name, *message))[0] == 409
         await lyon.advance(2 * LEASE_S)
         assert (holder.is_valid, company.leased()) == (True, 10)
+
+
+async def test_a_late_answer_is_not_accepted():
+    async with Company() as company:
+        lyon = await company.add_site(floor=1)
+        lyon.parent_link.is_cut = True
+        await lyon.advance(20.0)
+        server = lyon.server("alpha")
+        uplink = server.state.uplink
+        more = dict.fromkeys(uplink.leases["cad"].seats, 9)
+        leases = {"cad": FeatureLease(more, more, LEASE_S)}
+        assert uplink.accepted < uplink.serial - 1
+        await server.proposer.submit(AcceptLease(uplink.serial - 1, leases, LEASE_S, "", (), None))
+        assert (await ask(lyon, 2)).code == "no_seats"
 
 
 async def test_altered_messages_and_those_in_another_sites_name_are_refused():

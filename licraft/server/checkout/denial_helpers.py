@@ -6,10 +6,11 @@ from typing import Any
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import CheckoutRequest
-from licraft.schema.problems import NAMED_USERS, PRODUCT_CAP, SEATS_MOVING, Problem
+from licraft.schema.problems import NAMED_USERS, PRODUCT_CAP, SEATS_MOVING, SITE_LEASE, Problem
 
 _REMEDY_BY_CAUSE: dict[str | None, str] = {
     PRODUCT_CAP: "a price code that allows more seats of the product, or waiting for one",
+    SITE_LEASE: "contact with the parent pool, or a checkout there",
     SEATS_MOVING: "trying again when all servers respond",
     NAMED_USERS: "a place among the named users (`licraft named-users`)",
 }
@@ -23,6 +24,8 @@ def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
     if problem.cause in _REMEDY_BY_CAUSE:
         return _REMEDY_BY_CAUSE[problem.cause]
     match problem.code:
+        case DenialCode.NO_SEATS if problem.entitled is not None:  # Only a site sets this.
+            return "more seats in the parent pool, or a higher floor or cap for this site"
         case DenialCode.NO_SEATS:
             unused = max(0, (problem.deployed or 0) - (problem.in_use or 0))
             if request.count > (problem.deployed or 0):

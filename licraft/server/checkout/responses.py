@@ -225,6 +225,7 @@ class ResponseBuilder:
                 detail + bound,
                 in_use=in_use,
                 deployed=seats.deployed,
+                entitled=None if self.site is None else self.site.most_seats(seats.feature),
                 waiting=waiting,
             )
         if code is DenialCode.OVERLOADED:
