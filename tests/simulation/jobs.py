@@ -12,14 +12,14 @@ from simulation.network import NoAnswer
 from simulation.prices import unleveled
 from simulation.seat_user import SeatUser
 
-LASTS_S = 90.0
-
 
 class Job(SeatUser):
     """Books seats again and again, and relies on all of them until it ends the booking.
 
     Its steps use them for less time than a seat lasts without a heartbeat.
     """
+
+    lasts_s = 90.0
 
     def __init__(self, name: str, *more: Any):
         super().__init__(name, *more)
@@ -31,13 +31,13 @@ class Job(SeatUser):
         job = f"{self.name}.{self._number}"
         features = self._choose_some(features)
         wish = {feature: rng.randint(1, 2) for feature in features}
-        request = BookingRequest(job, wish, LASTS_S, client=self._who)
+        request = BookingRequest(job, wish, self.lasts_s, client=self._who)
         sent_s, answer = await self._request_any_server("book", request)
         if not isinstance(answer, BookingView):
             return
         tallies["booked"] += 1
         self.habits.tell(self.name, f"has booked {wish}")
-        tenure = SeatValidity(sent_s, LASTS_S).as_of(clock.now())
+        tenure = SeatValidity(sent_s, self.lasts_s).as_of(clock.now())
         holds = self._rely_on(job, answer, tenure)
         if self._number % 2:
             holds += await self._book_more(job, wish, tenure)

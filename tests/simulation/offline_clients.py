@@ -13,11 +13,12 @@ from simulation.randomness import waiting_s
 from simulation.seat_user import SeatUser
 
 MACHINE = ["id.1234", "board.5678"]
-TIMES_S = (5.0, 20.0, 60.0)
 
 
 class OfflineClient(SeatUser):
     """Checks out a seat offline, and relies on it until it expires or is checked in early."""
+
+    times_s = (5.0, 20.0, 60.0)
 
     async def _run(self, features: list[str]):
         """One journey, with one seat."""
@@ -28,7 +29,7 @@ class OfflineClient(SeatUser):
             feature,
             f"{self.name}.{self._number}",
             MACHINE,
-            seconds=rng.choice(TIMES_S),
+            seconds=rng.choice(self.times_s),
             client=self.habits.identify(self.name),
         )
         sent_s, answer = await self._request_any_server("take_offline", request)

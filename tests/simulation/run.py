@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack, chdir
 from dataclasses import dataclass
 from datetime import UTC, datetime, time, timedelta
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TypeVar
 from unittest.mock import patch
@@ -85,7 +85,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         rates=chosen.rates,
         tick_s=chosen.tick_s,
         seed=chosen.seed,
-        key=_KEY,
+        key=VENDOR_KEY,
         raft=chosen.raft,
         data_dir=Path(),
         # So short a run sees midnight only where wall clocks are believed at once.
@@ -262,7 +262,7 @@ def _habits(
 
 
 _SECRET = Ed25519PrivateKey.from_private_bytes(bytes(32))
-_KEY = VendorPrivateKey(VendorPublicKey("simulated", _SECRET.public_key()), _SECRET)
+VENDOR_KEY = VendorPrivateKey(VendorPublicKey("simulated", _SECRET.public_key()), _SECRET)
 """The vendor of every simulated pool: signatures must not differ from run to run."""
 
 
@@ -295,11 +295,16 @@ def run_plan(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
 
 def try_plan(chosen: Plan, *, whole: bool = False) -> Outcome:
     """Simulate a plan, and return any violation instead of raising it."""
+    return try_run(partial(run_plan, chosen), whole=whole)
+
+
+def try_run(run: Callable[[Trace], Counter[str]], *, whole: bool = False) -> Outcome:
+    """Call `run` with a new trace, and return any violation instead of raising it."""
     trace = Trace(whole=whole)
     tally: Counter[str] = Counter()
     said = ""
     try:
-        tally = run_plan(chosen, trace)
+        tally = run(trace)
     except (AssertionError, InvariantBroken, ValueError) as fault:
         # SafetyBroken is an AssertionError. The others come from the product's own checks.
         said = f"{type(fault).__name__}: {fault}"

@@ -15,15 +15,18 @@ from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 
 from simulation import all_mutants
-from simulation.run import Outcome, try_plan
+from simulation.run import Outcome, try_plan, try_run
 from simulation.scenarios import SCENARIOS, chosen
 from simulation.shrink import shrink_plan
+from simulation.sites.plan import SITE_SCENARIOS, make_plan
+from simulation.sites.run import run_plan as run_site_plan
 
 _REPORTED_FAILURES = 5
 
@@ -44,10 +47,15 @@ class Run:
 
 def run(seed: int, scenario: str, whole: bool = False, **changes: object) -> Run:
     """Run one seed in this process, with `changes` to its plan."""
-    name, plan = chosen(seed, scenario, **changes)
+    if scenario in SITE_SCENARIOS:
+        plan = make_plan(seed, **SITE_SCENARIOS[scenario] | changes)
+        name, attempt = scenario, partial(try_run, partial(run_site_plan, plan))
+    else:
+        name, plan = chosen(seed, scenario, **changes)
+        attempt = partial(try_plan, plan)
     begun_s = time.process_time()
     with _undisturbed():
-        outcome: Outcome = try_plan(plan, whole=whole)
+        outcome: Outcome = attempt(whole=whole)
     cpu_s = time.process_time() - begun_s
     return Run(
         seed,
@@ -94,7 +102,9 @@ class Seeds(click.ParamType):
 @click.command(context_settings={"help_option_names": ["-h", "--help"]})
 @click.option("--seeds", type=Seeds(), default="1:20", help="From A to B - 1, or one number.")
 @click.option("--minutes", type=float, help="Begin no further seed after so long.")
-@click.option("--scenario", type=click.Choice(sorted(SCENARIOS)), help="For all seeds.")
+@click.option(
+    "--scenario", type=click.Choice(sorted([*SCENARIOS, *SITE_SCENARIOS])), help="For all seeds."
+)
 @click.option("--jobs", type=int, default=os.cpu_count() or 1, show_default="all processors")
 @click.option("--json", "as_json", is_flag=True, help="A line for each seed, then the sum.")
 @click.option("--trace", is_flag=True, help="Print the full trace of each seed.")
@@ -116,6 +126,8 @@ def main(
     if faults:
         click.echo(all_mutants.table())
         return
+    if shrink and scenario in SITE_SCENARIOS:
+        raise click.UsageError("--shrink works only on scenarios with a single pool")
     begun_s = time.monotonic()
     until_s = begun_s + 60 * minutes if minutes is not None else float("inf")
     runs: list[Run] = []
