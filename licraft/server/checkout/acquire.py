@@ -535,6 +535,9 @@ class SeatAcquirer:
             effect = await self._claimer.commit_claim(
                 request, plan.demand, plan.checkout, may_share=may_share
             )
+            if id in self._context.state.kept and plan.demand.terms is not None:
+                # A retry has taken the seats offline, so no server can get a claim with this ID.
+                return self._responses.duplicate_id_error()
         if isinstance(effect, Problem):
             return effect
         if effect is CommandEffect.DONE:
