@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
 import click
+from msgspec import UNSET
 
 from licraft.cli.common.errors import INSTALL_LICENSE_HINT
 from licraft.cli.common.options import PoolOptions, pool_options
@@ -34,6 +35,10 @@ FEATURE_COLUMNS: Columns[FeatureView] = {
     "KEPT": count_reserved_seats,
     "IN SERVICE": lambda seats: NO_LIMIT if seats.uncounted else seats.deployed,
     "LICENSED": lambda seats: "uncounted" if seats.uncounted else seats.entitled,
+    "LEASABLE": lambda seats: NO_LIMIT if seats.uncounted else seats.leasable,
+    "AT PARENT": lambda seats: None if seats.uncounted else seats.obtainable,
+    "AT SITES": lambda seats: seats.at_sites,
+    "WITHHELD": lambda seats: seats.withheld or 0,
     "NAMED USERS": lambda seats: _format_named_users(seats) or None,
     "FREE POOL": lambda seats: None if seats.uncounted else seats.free,
     "WAITING": count_waiting_requests,
@@ -96,6 +101,10 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
     those denied by the responding server. NAMED USERS shows how many of the licensed places are
     assigned.
 
+    In a pool with sites, AT SITES counts the leased seats, and IN USE includes their use at the
+    last contact. At a site, the seats IN SERVICE are those leased now, of at most LEASABLE. AT
+    PARENT is how many more the parent had at the last contact.
+
     A second table lists any products that are paid with another feature's seats. Their UNITS are
     part of that feature's seats IN USE, or of those KEPT if they are booked.
 
@@ -116,6 +125,7 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
             _print_feature_details(pool, client.feature(feature))
             return
         everything = client.features()
+        parent = None if everything or pool.as_json else client.pool().parent
     found = [
         seats
         for seats in everything
@@ -138,7 +148,9 @@ def features(pool: PoolOptions, feature: str | None, match: str | None, troubled
         FEATURE_COLUMNS, found, ("VERSION", "DENIED", "LICENSED", "WAITING", "FREE POOL")
     )
     print_products([product for seats in found for product in seats.products or ()])
-    if not everything:
+    if parent:
+        print_message(f"the parent pool {parent} has leased nothing yet: see `licraft site show`")
+    elif not everything:
         print_message(f"no license is installed: {INSTALL_LICENSE_HINT}")
     elif len(found) < len(everything):
         print_message(f"{len(found)} of {len(everything)} features")
@@ -166,14 +178,25 @@ def print_features(
 ) -> None:
     """Print a table of features.
 
-    The columns KEPT (reserved and booked seats) and NAMED USERS are omitted if no feature has any.
+    The columns KEPT (reserved and booked seats) and NAMED USERS are omitted if no feature has any,
+    and those about sites if they do not apply.
     """
+    omitted = list_omitted_site_columns(features)
     shown = {
         name: get
         for name, get in columns.items()
-        if name not in ("KEPT", "NAMED USERS") or any(map(get, features))
+        if name not in omitted
+        and (name not in ("KEPT", "NAMED USERS", "WITHHELD") or any(map(get, features)))
     }
     print_table(shown, features, spare)
+
+
+def list_omitted_site_columns(features: Sequence[FeatureView]) -> tuple[str, ...]:
+    """Return the columns that have no meaning at a site, at a parent, or in another pool."""
+    if any(each.leasable is not UNSET for each in features):
+        return "LICENSED", "AT SITES"
+    has_sites = any(each.at_sites is not UNSET for each in features)
+    return ("LEASABLE", "AT PARENT") if has_sites else ("LEASABLE", "AT PARENT", "AT SITES")
 
 
 def _format_named_users(seats: FeatureView) -> str:
@@ -208,14 +231,18 @@ def _print_feature_details(pool: PoolOptions, seats: FeatureView) -> None:
         "booked": seats.booked,
         "offline": seats.offline,
         "leveled": seats.leveled or 0,
+        "at sites": seats.at_sites or 0,
+        "withheld for sites": seats.withheld or 0,
         "retired": 0 if seats.uncounted else seats.retired,
     }
     others = "".join(f", {count} {name}" for name, count in numbers.items() if count)
+    source = f"{seats.entitled} licensed"
+    if seats.leasable is not UNSET:
+        source = f"{seats.obtainable} more at the parent, at most {seats.leasable}"
     total = (
         f"uncounted (no limit){others}"
         if seats.uncounted
-        else f"{seats.deployed} in service, {seats.entitled} licensed{others}; {seats.free} in the "
-        "free pool"
+        else f"{seats.deployed} in service, {source}{others}; {seats.free} in the free pool"
     )
     facts = {
         "feature": seats.feature,

@@ -8,6 +8,8 @@ from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import Columns, print_json, print_message, print_table
 from licraft.cli.common.products import add_product_column
 from licraft.cli.common.watch import watch_option
+from licraft.client import Client
+from licraft.errors import ClientError
 from licraft.schema.checkouts import AuthorizationList, AuthorizationView
 
 _COLUMNS: Columns[AuthorizationView] = {
@@ -41,12 +43,22 @@ def holders(pool: PoolOptions, feature: str | None, user: str | None, server: st
     """
     with pool.create_client() as client:
         found = client.authorizations(feature, user, server)
+        has_sites = not pool.as_json and _has_sites(client)
     if pool.as_json:
         print_json(found)
     else:
         columns = add_product_column(_COLUMNS, found.authorizations)
         print_table(columns, found.authorizations, ("PID", "GRANTED", "APP", "HEARTBEAT"))
     warn_if_incomplete(found)
+    if has_sites:
+        print_message("holders at sites are not listed here: `licraft site list` has their totals")
+
+
+def _has_sites(client: Client) -> bool:
+    try:
+        return bool(client.pool().sites)
+    except ClientError:
+        return False  # The list is useful without this note.
 
 
 def warn_if_incomplete(found: AuthorizationList) -> None:

@@ -102,6 +102,9 @@ def _parse_public_url(context: click.Context, parameter: click.Parameter, url: s
     callback=_parse_public_url,
     help="The one URL at which a load balancer serves the pool; it may have a path.",
 )
+@click.option(
+    "--site", is_flag=True, help="The pool will be a site, which leases its seats from a parent."
+)
 def init(
     directory: Path,
     count: int | None,
@@ -112,6 +115,7 @@ def init(
     systemd: bool,
     https: bool,
     public_url: str,
+    site: bool,
 ) -> None:
     """Create the configuration files for a new pool.
 
@@ -131,7 +135,7 @@ def init(
         )
     servers = _mark_witnesses(servers or plan_local_servers(count or 3, port), witnesses)
     servers = tuple(replace(each, https=https) for each in servers)
-    plan = PlannedPool(pool, servers, units=systemd, public_url=public_url)
+    plan = PlannedPool(pool, servers, units=systemd, public_url=public_url, is_site=site)
     files = write_new_pool_files(directory, plan, datetime.now(UTC))
     click.echo(
         f"wrote the pool `{pool}` into {directory}: {len(plan.servers)}"
@@ -170,11 +174,15 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
     licraft = licraft_shell_command()
     urls = [server.api_url for server in plan.servers if not server.witness]
     ca = [f"export LICRAFT_CA={quote_path(directory.absolute(), 'ca.crt')}"]
-    yield (
-        f"Copy the vendor's public key to {directory / 'vendor.pub'}. If you have none, create "
-        "one:",
-        [f"{licraft} vendor keygen vendor", f"cp vendor/vendor.pub {quote_path(directory, '')}"],
-    )
+    if not plan.is_site:
+        yield (
+            f"Copy the vendor's public key to {directory / 'vendor.pub'}. If you have none, create "
+            "one:",
+            [
+                f"{licraft} vendor keygen vendor",
+                f"cp vendor/vendor.pub {quote_path(directory, '')}",
+            ],
+        )
     yield from steps_to_start_servers(directory, plan.servers)
     if plan.public_url:
         yield (
@@ -192,6 +200,14 @@ def _build_setup_steps(directory: Path, plan: PlannedPool) -> Iterator[NextStep]
             *(ca if plan.servers[0].https and not plan.public_url else []),
         ],
     )
+    if plan.is_site:
+        file = f"{plan.pool}.site"
+        yield (
+            f"Have the parent's administrator run `licraft site add {plan.pool} > {file}`.\n   "
+            "Join the parent with that file, and check the result:",
+            [f"{licraft} site join {file}", f"{licraft} status"],
+        )
+        return
     yield (
         "Install the vendor's license file. If you have none, create one for 10 seats of `cad`:",
         [

@@ -38,6 +38,7 @@ from licraft.cli.common.param_types import FractionParam
 from licraft.cli.seats import validate_distribution
 from licraft.errors import ClientError, Denied, LicenseError, PoolUnavailable
 from licraft.schema.licenses import CodeView
+from licraft.schema.pool import PoolView
 from licraft.util.value_parsing import format_duration
 
 if TYPE_CHECKING:
@@ -88,6 +89,7 @@ def request(pool: PoolOptions) -> None:
 
     with pool.create_client() as client:
         seen = client.pool()
+    _refuse_at_site(seen)
     if not seen.pool_key:
         raise PoolUnavailable(
             f"server {seen.server} has not joined its pool yet", cause="no_quorum"
@@ -105,6 +107,14 @@ def request(pool: PoolOptions) -> None:
         " --count ...\n"
         "With a sales register, save this request to a file and pass --pool-key FILE instead.",
     )
+
+
+def _refuse_at_site(seen: PoolView) -> None:
+    if seen.site:
+        raise CommandError(
+            f"this pool is the site {seen.site}, which leases its seats and has no license file: "
+            f"run this command against the parent pool {seen.parent}"
+        )
 
 
 @license.command()
@@ -129,10 +139,19 @@ def show(pool: PoolOptions, as_text: bool, feature: str | None) -> None:
     """
     with pool.create_client() as client:
         found = client.license()
+        seen = None if found.text or pool.as_json else client.pool()
     if pool.as_json:
         print_json(found)
     elif as_text:
+        if seen is not None:
+            _refuse_at_site(seen)
         click.echo(found.text, nl=False)
+    elif seen is not None and seen.site:
+        source = f"the site {seen.site} has no license file: it leases from the pool {seen.parent}"
+        click.echo(f"{sanitize_for_terminal(source)}. SEATS is what it has now.\n")
+        _print_codes(
+            [code for code in found.codes if feature in (None, code.feature, code.paid_with)]
+        )
     elif not found.sequence:
         print_message(f"no license file is installed: {INSTALL_LICENSE_HINT}")
     else:
@@ -543,6 +562,7 @@ def _fetch_license_files(
     with pool.create_client() as client:
         found = client.license()
         view = client.pool()
+    _refuse_at_site(view)
     installed = parse_license_file(found.text, ()) if found.sequence else NO_LICENSE
     others = []
     for conflict in found.conflicts if with_refused else ():

@@ -69,6 +69,12 @@ def show(pool: PoolOptions) -> None:
     """
     with pool.create_client() as client:
         found = client.policy()
+        parent = _fetch_parent_name(client) if found.number else ""
+    if parent:
+        print_message(
+            f"this is the policy of the parent pool {parent}; `licraft site show` lists the rules "
+            "that a site cannot enforce"
+        )
     if pool.as_json:
         print_json(found)
     elif found.number:
@@ -327,11 +333,21 @@ def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:
     from licraft.cli.common.checkout_paging import fetch_checkouts
     from licraft.policies.preview import preview_policy
 
+    if parent := _fetch_parent_name(client):
+        raise CommandError(
+            "this pool is a site, which follows its parent's policy: run this command against the "
+            f"pool {parent}"
+        )
     if read.ldap_groups:
         _fetch_ldap_groups(client)  # An earlier release would preview it without those groups.
         return client.preview_policy(text)
     features = client.features()
     return preview_policy(read, features, fetch_checkouts(client, features), datetime.now(UTC))
+
+
+def _fetch_parent_name(client: Client) -> str:
+    """Return the name of the parent pool, or "" if the pool is not a site."""
+    return client.pool().parent or ""
 
 
 def _print_policy_preview(found: PolicyPreview) -> None:

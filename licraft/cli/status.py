@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 import click
 import msgspec
 
@@ -24,18 +26,22 @@ from licraft.cli.common.pool_summary import (
     format_pool_summary,
     servers_for_display,
 )
+from licraft.cli.common.site_summary import describe_parent, describe_site
 from licraft.cli.common.watch import watch_option
 from licraft.cli.features import FEATURE_COLUMNS as FEATURES
 from licraft.cli.features import print_features, print_products
 from licraft.cli.server.listing import SERVER_COLUMNS as SERVERS
+from licraft.errors import NotAuthorized
 from licraft.schema.features import FeatureList, FeatureView
 from licraft.schema.pool import PoolView
+from licraft.schema.site_status import ParentView, SiteList, SiteView
 
-_MAX_FEATURES_SHOWN = 20
+_MAX_FEATURES_SHOWN = _MAX_SITES_SHOWN = 20
 _SERVER_COLUMNS = select_columns(SERVERS, "SERVER", "ROLE", "STATE", "IN USE", "ALLOCATED", "URL")
 _FEATURE_COLUMNS = select_columns(
     FEATURES,
-    *("FEATURE", "IN USE", "KEPT", "IN SERVICE", "NAMED USERS"),
+    *("FEATURE", "IN USE", "KEPT", "IN SERVICE", "AT PARENT", "AT SITES", "WITHHELD"),
+    "NAMED USERS",
     *("FREE POOL", "WAITING", "EXPIRES", "STATUS"),
 )
 
@@ -60,26 +66,34 @@ def status(pool: PoolOptions) -> None:
 def print_status(pool: PoolOptions) -> None:
     """Fetch and print the pool's current status."""
     seen, features = _fetch_status(pool)
-    found = collect_health_items(seen)
+    found, ends = collect_health_items(seen), _fetch_sites(pool, seen)
     if pool.as_json:
         trouble = [concern.text for concern in found if not alert_type_of(concern).advice]
-        more = {"features": features, "trouble": trouble, "concerns": found}
+        more: dict[str, object] = {"features": features, "trouble": trouble, "concerns": found}
+        if ends is not None:
+            more["site_status"] = ends
         print_json(msgspec.structs.asdict(seen) | more)
         return
     click.echo(wrap_to_terminal(format_pool_summary(seen, features)))
+    license = "leased" if seen.site else seen.license.sequence or "none"
     click.echo(
         f"pool {sanitize_for_terminal(seen.shown_as or seen.pool)}   leader "
         f"{sanitize_for_terminal(seen.leader or 'none')}   license "
-        f"{seen.license.sequence or 'none'}   seen by {sanitize_for_terminal(seen.server)} "
+        f"{license}   seen by {sanitize_for_terminal(seen.server)} "
         f"({sanitize_for_terminal(seen.state)})"
         + (f"\npublic URL {sanitize_for_terminal(seen.public_url)}" if seen.public_url else "")
     )
+    if isinstance(ends, ParentView):
+        click.echo(wrap_to_terminal(describe_parent(ends)))
     for concern in sorted(found, key=needs_attention, reverse=True):
         click.echo(wrap_to_terminal(f"{'!' if needs_attention(concern) else '*'} {concern.text}"))
     click.echo()
     print_table(_SERVER_COLUMNS, servers_for_display(seen), ("ROLE", "ALLOCATED"))
     if leveled := ", ".join(f"{each.leveled} {each.feature}" for each in features if each.leveled):
         click.echo(wrap_to_terminal(f"Also in use, by leveled products on any server: {leveled}"))
+    if isinstance(ends, SiteList):
+        click.echo()
+        _print_most_relevant_sites(ends.sites)
     if features:
         click.echo()
         _print_most_relevant_features(features)
@@ -96,6 +110,25 @@ def _fetch_status(pool: PoolOptions) -> tuple[PoolView, list[FeatureView]]:
         return seen, listed.features
     with pool.create_client() as client:
         return client.pool(), client.features()
+
+
+def _fetch_sites(pool: PoolOptions, seen: PoolView) -> ParentView | SiteList | None:
+    """Fetch a site's connection to its parent, or a parent's sites. Guests may see neither."""
+    if not (seen.site or seen.sites):
+        return None
+    with suppress(NotAuthorized), pool.create_client() as client:
+        return client.parent() if seen.site else client.sites()
+    return None
+
+
+def _print_most_relevant_sites(sites: list[SiteView]) -> None:
+    """Print a line for each site. Of too many, those that are not connected come first."""
+    if (rest := len(sites) - _MAX_SITES_SHOWN) > 0:
+        sites = sorted(sites, key=lambda site: site.state == "connected")
+    for site in sites[:_MAX_SITES_SHOWN]:
+        click.echo(wrap_to_terminal(describe_site(site)))
+    if rest > 0:
+        click.echo(f"and {rest} more sites: `licraft site list`")
 
 
 def _print_most_relevant_features(features: list[FeatureView]) -> None:

@@ -113,7 +113,7 @@ def why(
         click.echo()
         print_table(_QUOTE_COLUMNS, check.alternatives)
     needed = _needed_seats(check)
-    if check.holders and needed.count <= check.in_service:
+    if check.holders and needed.count <= _count_all_seats(check):
         click.echo()
         holders = check.holders[:_MAX_HOLDERS_SHOWN]
         print_table(add_product_column(_HOLDER_COLUMNS, holders), holders)
@@ -142,6 +142,11 @@ def _fetch_queue(client: Client, feature: str) -> QueueList:
 def _needed_seats(check: Check) -> FeatureCount:
     """Return the seats that the checkout would take: the units, if it is paid with some."""
     return check.paid or FeatureCount(check.feature, check.count)
+
+
+def _count_all_seats(check: Check) -> int:
+    """Return the most seats that the pool could ever grant. A site may lease more than it has."""
+    return max(check.in_service, check.leasable or 0)
 
 
 def _describe_queue_position(request: QueuedView) -> tuple[str, str]:
@@ -186,13 +191,21 @@ def summarize_availability(check: Check) -> str:
     if check.granted:
         unused = check.unused if quote is None else quote.unused
         are = "is" if unused == 1 else "are"
-        return f"Yes: {format_seats(unused, check.feature)} {are} free."
+        return f"Yes: {format_seats(unused, check.feature)} {are} free{_describe_source(check)}."
     if check.reason == "unknown_feature":
         return f"{check.detail[:1].upper()}{check.detail[1:]}."
     if check.paid or not check.summary:
         return f"No: {check.detail}."
     asked = "No seat" if check.count == 1 else f"Not {check.count} seats"
     return f"{asked} of {check.feature}: {check.summary}."
+
+
+def _describe_source(check: Check) -> str:
+    """Say how many of the free seats would come from the parent or from sites, if any."""
+    if not check.elsewhere:
+        return ""
+    where = f"in the parent pool {check.parent}" if check.parent else "at sites"
+    return f", counting {check.elsewhere} {where} as of the last contact"
 
 
 def _describe_price(check: Check, quote: Quote) -> str:
@@ -215,13 +228,14 @@ def suggest_actions(
     match check.reason:
         case "no_seats" if check.cause == SEATS_MOVING:
             yield "What would help", check.help
-        case "no_seats" if needed.count > check.in_service:
-            yield "Request fewer", f"the pool has {_format_held(check, check.in_service)} in all"
-            yield "Administrator", "add a license code: licraft license add-code CODE"
+        case "no_seats" if needed.count > _count_all_seats(check):
+            yield from _suggest_for_oversized_request(check)
         case "no_seats":
             yield from _suggest_while_all_in_use(check, requester, feature, releasable)
         case "unknown_feature":
             yield "All features", "licraft features"
+        case "not_licensed" if check.parent:
+            yield "This site", "licraft site show"
         case "not_licensed" if check.cause != NAMED_USERS:
             yield "What is licensed", f"licraft features {feature}"
             yield "Administrator", "add a license code: licraft license add-code CODE"
@@ -237,6 +251,16 @@ def suggest_actions(
         yield from _suggest_releasing_own_seats(releasable)
     if check.contact and not check.granted:
         yield "Contact", check.contact
+
+
+def _suggest_for_oversized_request(check: Check) -> Iterator[tuple[str, str]]:
+    most = _format_held(check, _count_all_seats(check))
+    if check.parent:
+        yield "Request fewer", f"this site can lease {most} in all"
+        yield "Administrator", "licraft site show lists the site's caps"
+    else:
+        yield "Request fewer", f"the pool has {most} in all"
+        yield "Administrator", "add a license code: licraft license add-code CODE"
 
 
 def _describe_named_users(check: Check, user: str) -> Iterator[tuple[str, str]]:
@@ -305,6 +329,8 @@ def _suggest_while_all_in_use(
         yield "Ask a holder", f"{longest.client.user} on {longest.client.host} has had {held}"
         yield "Send a note", f"licraft ask {counted} --note TEXT"
     others_wait = check.waiting if check.ahead is None else check.ahead
+    if check.parent:
+        yield "This site", "licraft site show"
     if check.in_service - check.in_use >= needed.count and not others_wait:
         yield "Administrator", f"licraft features {counted} shows where the unused seats are"
     elif check.holders:

@@ -201,3 +201,4 @@ class AcceptLease(Command):
     delegation: str
     scarce: tuple[str, ...]
     catalog: NewCatalog | None
+    taken: tuple[tuple[str, int], ...] = ()

@@ -96,6 +96,8 @@ class Uplink:
     """The parent's permission to sign license proofs (`Proof.site`)."""
     scarce: tuple[str, ...] = ()
     """The features for which, as of the last answer, others had been waiting for some time."""
+    taken: dict[str, int] = field(default_factory=dict)
+    """The seats of each feature that others were using or keeping then. It is only for display."""
 
     def length_for(self, feature: str) -> int:
         """Return for how long after the accepted request the feature's seats may be used."""

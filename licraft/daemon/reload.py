@@ -334,12 +334,15 @@ class FileReloader:
             keys, missing = await run_in_daemon_thread(load_trusted_keys, paths)
         except LicenseError as error:
             return FAILED, f"{kept}: {_describe_error(error)}"
-        if {key.fingerprint for key in manager.vendor_keys} - {key.fingerprint for key in keys}:
+        before = {key.fingerprint for key in manager.configured_vendor_keys}
+        if before - {key.fingerprint for key in keys}:
             if missing and trigger is not _Trigger.REQUEST:
                 return FAILED, f"{kept}: {missing[0]} does not exist"
             if trigger is _Trigger.CHANGE:
                 return FAILED, f"{kept} for {GRACE_S:g} s, because one has been removed"
         manager.use_vendor_keys(keys)
+        if manager.state.uplink is not None:
+            return OK, ""  # A site gets the keys from its parent.
         return OK, "; ".join(map(_format_missing_key_warning, missing))
 
     async def _reload_license(self, trigger: _Trigger) -> _StepResult:

@@ -60,11 +60,13 @@ class DirectoryBackup:
         return ConfiguredServer(directory / name, settings)
 
 
-def back_up_directory(directory: Path) -> tuple[DirectoryBackup, list[str]]:
+def back_up_directory(
+    directory: Path, *, is_site: bool = False
+) -> tuple[DirectoryBackup, list[str]]:
     """Copy a pool directory into memory, with every file that its configurations refer to.
 
     Earlier backups in the directory are skipped. Also returns a warning for each referenced file
-    that is missing. Raises SettingsError.
+    that is missing, except for the vendor keys of a site, which needs none. Raises SettingsError.
     """
     folder, warnings = DirectoryBackup(), {}
     try:
@@ -88,7 +90,8 @@ def back_up_directory(directory: Path) -> tuple[DirectoryBackup, list[str]]:
             try:
                 folder.files[name], named[key] = _read_regular_file(source), name
             except OSError as fault:
-                if key != _LICENSE_FILE_KEY:  # Optional; the backup has the installed license.
+                # The license file is optional, because the backup has the installed license.
+                if key != _LICENSE_FILE_KEY and not (is_site and key.startswith("vendor_keys")):
                     named[key] = ""
                     warnings[path] = (
                         f"{path} (`{key}` in {server.config.name}) is not in the backup:"

@@ -124,6 +124,8 @@ class PlannedPool:
     units: bool = False
     """Whether each server gets a systemd unit."""
     public_url: str = ""
+    is_site: bool = False
+    """Whether the pool will lease its seats, and so needs no license file and no vendor keys."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -404,6 +406,8 @@ def _generate_pool_files(plan: PlannedPool, now: datetime) -> Iterator[PoolFile]
         text = _render_config(
             plan.pool, server, listed, tokens=plan.tokens, public_url=plan.public_url
         )
+        if plan.is_site:
+            text = text.replace(_LICENSES.format(name=server.name), _NO_LICENSES)
         yield PoolFile(f"{server.name}.yaml", text)
 
 
@@ -454,6 +458,7 @@ def _render_config(
         public_url=_PUBLIC_URL.format(url=_quote_yaml(public_url)) if public_url else "",
         servers=_render_server_list(listed),
         peer_listen=_quote_yaml(server.listen_address(server.peer_port)),
+        licenses=_LICENSES.format(name=server.name),
         tokens=_TOKENS if tokens else _NO_TOKENS,
     )
 
@@ -526,6 +531,20 @@ public_url: {url}
 
 _TLS = ", tls: {{cert: {name}-https.crt, key: {name}-https.key}}"
 
+_LICENSES = """\
+# A license file that this server offers to the pool when it starts. It need not exist:
+# `licraft license install FILE` installs one on the whole pool.
+license_file: {name}.lic
+
+# The public keys of the vendors whose license codes are trusted.
+vendor_keys: [vendor.pub]
+"""
+
+_NO_LICENSES = """\
+# This pool is a site: it gets its seats and the vendors' public keys from its parent pool.
+vendor_keys: []
+"""
+
 _TOKENS = """\
 # Access tokens. The `admin` token can change the pool; the `client` token can check out seats.
 tokens: {admin: admin.token, client: client.token}
@@ -561,13 +580,7 @@ servers:
 peer_listen: {peer_listen}
 peer_tls: {{ca: ca.crt, cert: {name}.crt, key: {name}.key}}
 
-# A license file that this server offers to the pool when it starts. It need not exist:
-# `licraft license install FILE` installs one on the whole pool.
-license_file: {name}.lic
-
-# The public keys of the vendors whose license codes are trusted.
-vendor_keys: [vendor.pub]
-
+{licenses}
 {tokens}
 # An unresponsive server is marked down after `lease`. A client that cannot reach any server
 # keeps its seats for `ttl`, which must be at least 4 * lease. A longer `ttl` lets clients

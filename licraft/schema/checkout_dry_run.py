@@ -49,6 +49,9 @@ class Check(Struct):
 
     If the seats or units are licensed to `named_users`, `is_assigned` says whether the user is an
     active one already.
+
+    `elsewhere` is the part of `unused` that the pool would get from its parent or its sites, going
+    by their last reports. A site names its `parent`, and the most seats that are `leasable` to it.
     """
 
     feature: str
@@ -76,3 +79,6 @@ class Check(Struct):
     uncounted: bool | UnsetType = UNSET
     named_users: NamedUserCounts | UnsetType = UNSET
     is_assigned: bool | UnsetType = UNSET
+    elsewhere: int | UnsetType = UNSET
+    parent: str | UnsetType = UNSET
+    leasable: int | UnsetType = UNSET

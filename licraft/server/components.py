@@ -81,6 +81,7 @@ from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.lender import Lender
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.waiters import Waiter
+from licraft.server.sites.availability import RemoteSeatEstimator, TakenSeatCounter
 from licraft.server.sites.catalog import CatalogCache
 from licraft.server.sites.expiry import LeaseExpirer
 from licraft.server.sites.gateway import SiteGateway
@@ -161,7 +162,7 @@ class ClientComponents:
         # The seats of a finished job step return to its booking.
         grants.return_to_booking = job_steps.return_to_booking
         self.proof_signer = proof_signer = ProofSigner(context, lambda: license_manager.vendor_keys)
-        codes = CodeSelector(replicated, license_manager, proof_signer)
+        self.codes = codes = CodeSelector(replicated, license_manager, proof_signer)
         self.access_rules = rules = PolicyEvaluator(replicated, lambda: license_manager.terms)
         self.pricing = pricing = Pricing(replicated, license_manager, proof_signer, codes)
         context.peers.register(POLICY_RPC, lambda _, text: rules.preload_from_peer(text))
@@ -295,8 +296,9 @@ class SiteComponents:
         self.gateway = gateway = SiteGateway(context, responses, signer)
         gatherer = SeatGatherer(context, grants, clients.acquirer)
         self._queue = queue = SiteQueue(context, grants, gatherer)
+        taken = TakenSeatCounter(context, gatherer, clients.access_rules)
         self.leasing = SiteLeasing(
-            context, gatherer, queue, responses, signer, demand, catalogs, gateway
+            context, gatherer, queue, responses, signer, demand, catalogs, gateway, taken
         )
         self.watches = SiteWatches(context, lease, demand, catalogs, gateway)
         self.expirer = LeaseExpirer(context)
@@ -404,6 +406,7 @@ class AdminComponents:
             clients.admission,
             clients.acquirer,
             holders,
+            RemoteSeatEstimator(context, leased, clients.codes, clients.demand),
         )
         self.usage_reports = UsageReportService(
             context, views, clients.offline.list_seats, events, usage_log, responses.check_can_serve

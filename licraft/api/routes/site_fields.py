@@ -21,6 +21,7 @@ _BY_TYPE: dict[str, dict[str, str]] = {
         "at_sites": "The part of `commuters` that is leased to sites; omitted without sites",
         "in_use_at_sites": "The leased seats that sites last reported in use; not in `in_use`",
         "withheld": "Seats that are out of service after a restore, because sites may hold them",
+        "obtainable": "Only at a site: how many more seats its parent last had for it",
         "leasable": "The most seats that this site could lease; omitted unless the pool is a site",
     },
     "SiteLimitsBody": {
@@ -87,6 +88,7 @@ _BY_TYPE: dict[str, dict[str, str]] = {
             "joining, connected, no_contact, lease_ended, clock_unknown, revoked or superseded"
         ),
         "error": "Why the last attempt to reach the parent failed; empty if it succeeded",
+        "verified": "Whether the parent has answered since the connection was last set",
         "proxy": "The URL of the HTTP proxy, without a user name or password; may be empty",
         "features": "The features that are leased or uncounted, or have limits of their own",
     },

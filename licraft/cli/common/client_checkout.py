@@ -10,6 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from msgspec import UNSET
+
 from licraft.cli.common.held_seat_messages import (
     describe_checkout,
     print_release_request,
@@ -99,9 +101,13 @@ def clarify_oversized_request(
             view = client.feature(feature)
             if view.prices and view.servers:  # It has both seats of its own and a price.
                 continue
-            there = view.entitled if view.prices else view.deployed
-            if count > there:
-                asked = f"{feature}: {count} requested, but the pool has only {there} in total"
+            there = view.entitled if view.prices else view.deployed + (view.withheld or 0)
+            limit = f"the pool has only {there} in total"
+            if view.leasable is not UNSET:  # What a site has leased so far is no limit.
+                there = max(there, view.leasable)
+                limit = f"this site can lease only {there} in total"
+            if count > there and not (view.prices and client.pool().site):
+                asked = f"{feature}: {count} requested, but {limit}"
                 reason = str(error) if view.prices else asked  # The server quotes the price.
                 denial = Denied(f"{reason}: request fewer seats", error.code, "exceeds_license")
                 denial.feature, denial.count, denial.deployed = feature, count, there

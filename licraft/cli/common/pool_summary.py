@@ -63,8 +63,13 @@ def count_blocked_requests(feature: FeatureView) -> int:
 
 
 def count_used_seats(feature: FeatureView) -> int:
-    """Return the number of seats that clients hold, online and offline."""
-    return feature.in_use + feature.offline
+    """Return the number of seats that clients hold, online, offline and at the pool's sites."""
+    return feature.in_use + feature.offline + (feature.in_use_at_sites or 0)
+
+
+def count_idle_seats_at_sites(feature: FeatureView) -> int:
+    """Return the number of seats that the pool's sites have leased, and were not using."""
+    return (feature.at_sites or 0) - (feature.in_use_at_sites or 0)
 
 
 def count_reserved_seats(feature: FeatureView) -> int:
@@ -161,6 +166,8 @@ def format_pool_summary(pool: PoolView, features: Sequence[FeatureView]) -> str:
         return "No leader: seats cannot move between servers, and checkouts will soon fail"
     if any(concern.code == "restore_pending" for concern in pool.concerns):
         return "A backup is being restored: no seats are granted until that is done"
+    if pool.site and not pool.license.sequence:
+        return f"No lease from the parent pool {pool.parent} yet: no seats can be granted"
     if not pool.license.sequence:
         return "No license is installed: no seats can be granted"
     if waited:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from licraft import __version__
 from licraft.cli.common.checkout_paging import fetch_checkouts
+from licraft.cli.common.site_seats import count_seats_in_other_pools, count_total_seats
 from licraft.cli.flexnet import formatting
 from licraft.cli.flexnet.report import (
     REFUSED,
@@ -98,6 +99,9 @@ class OfflineAndReservedSeats:
                 yield FlexnetReservation(
                     idle, "GROUP", formatting.format_group(f"job {booking.id}"), server
                 )
+        if elsewhere := count_seats_in_other_pools(feature):
+            owner = "other_sites" if feature.leasable else "sites"
+            yield FlexnetReservation(elsewhere, "GROUP", owner, server)
 
 
 @dataclass(frozen=True)
@@ -168,7 +172,7 @@ class LmstatSnapshot:
                 if request.server in servers
             ]
             # Scripts subtract the seats in use to get those that they can still have.
-            issued = seats.deployed if _has_only_prices(seats) else seats.entitled
+            issued = seats.deployed if _has_only_prices(seats) else count_total_seats(seats)
             yield FeatureSection(
                 seats.feature,
                 formatting.format_version(seats.version),

@@ -58,6 +58,11 @@ class Backup:
         """Whether the backup contains the pool's secret key, to which license codes are bound."""
         return self.state.pool_key in public_pool_keys(self.directory)
 
+    @property
+    def is_site(self) -> bool:
+        """Whether the pool is a site, which gets its license and policy from its parent."""
+        return self.state.uplink is not None
+
     def was_used_to_restore(self, state: PoolState) -> bool:
         """Return whether the pool with this `state` was restored from this backup."""
         # Before state version 4, a pool records the backup's pool clock, not its wall-clock time.
@@ -121,6 +126,8 @@ def reason_not_to_overwrite(old: Backup, new: Backup) -> str:
         return f"it is a backup of the pool {before.pool}, not of {now.pool}"
     if old.license and not new.license:
         return "it has a license, and the running pool has none"
+    if old.is_site and not new.is_site:
+        return "it is a backup of a site, and the running pool has not joined a parent"
     if before.pool_key != now.pool_key:
         return f"it is a backup of another pool named {now.pool}, with a different key"
     if not _is_later_state_of_backup(now, old):

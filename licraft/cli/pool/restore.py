@@ -28,9 +28,11 @@ from licraft.cli.common.next_steps import (
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import format_age, join_names, print_message, sanitize_for_terminal
 from licraft.cli.common.param_types import DurationParam
+from licraft.cli.common.site_summary import describe_parent
 from licraft.cli.pool.backup_contents import Backup, first_usage_time, public_pool_keys, read_backup
 from licraft.cli.pool.backup_usage_log import LONG_AGO
 from licraft.cli.report.usage_logs import fetch_longest_log
+from licraft.cli.site.join import FIRST_LEASE_WAIT_S, explain_missing_lease, wait_for_lease
 from licraft.config.addresses import parse_address
 from licraft.core.backup_parts import decode_backup
 from licraft.errors import LicraftError, PoolUnavailable, SettingsError
@@ -265,11 +267,15 @@ def restore(
                     "not match the licenses: stop the servers, empty their data_dir, copy that "
                     "file to them, and start them again"
                 )
-            wait_s = 0.0 if now else _announce_seat_expiry_wait(backup, seen, ttl_s)
+            # The parent keeps the seats of a site's lost servers until their lease ends.
+            wait_s = (
+                0.0 if now or backup.is_site else _announce_seat_expiry_wait(backup, seen, ttl_s)
+            )
             index = _restore_pool_state(client, backup, wait_s)
         elif not _is_only_usage_log_missing(pool, client, seen, backup, file):
+            has = "a lease" if seen.site else "a license"
             raise CommandError(
-                "cannot restore: this pool already has a license, so its seats may be in use. To"
+                f"cannot restore: this pool already has {has}, so its seats may be in use. To"
                 " restore again, stop all servers, empty their data_dir, and start them without a"
                 " license file"
             )
@@ -282,11 +288,29 @@ def restore(
         f"{format_age(saved.time)} ago\nRedo any changes made since then, and back up the pool "
         "again.",
     )
+    if backup.is_site:
+        _report_restored_site(pool)
+    elif backup.state.sites:
+        print_message(
+            "the seats that sites may hold are withheld until each site has reported, which it "
+            "does by itself: see `licraft site list`"
+        )
     if bound := [code for code in codes if code.status == "other_pool"]:
         print_message(
             f"{len(bound)} license codes are invalid: they are bound to the key of the lost pool."
             " Send the vendor the output of `licraft license request`"
         )
+
+
+def _report_restored_site(pool: PoolOptions) -> None:
+    """Say whether a restored site has a lease again, and what becomes of its earlier seats."""
+    with pool.create_client() as client:
+        link = wait_for_lease(client, client.pool().applied_index, FIRST_LEASE_WAIT_S)
+    print_message(describe_parent(link) if link.verified else explain_missing_lease(link))
+    print_message(
+        "the parent keeps the seats of the lost servers until their lease ends. To free them "
+        f"sooner, run `licraft site write-off {link.site} --earlier` against the parent"
+    )
 
 
 def _warn_of_unrestored_changes(backup: Backup, *, older_files: bool) -> None:
@@ -296,7 +320,16 @@ def _warn_of_unrestored_changes(backup: Backup, *, older_files: bool) -> None:
         print_message(
             "- access tokens that were created or revoked since, and renewed certificates"
         )
-    print_message("- later changes to the license, policy, settings and bookings")
+    if backup.is_site:
+        print_message("- the lease: the site grants no seats until it has reached its parent")
+        print_message("- later changes to the settings and bookings")
+    else:
+        print_message("- later changes to the license, policy, settings and bookings")
+    if backup.state.sites:
+        print_message(
+            "- sites that were added, revoked or given higher limits since: until their lease "
+            "ends, usage can exceed the license"
+        )
     print_message(
         "- seats checked out offline since: until they expire, usage can exceed the license"
     )
@@ -382,7 +415,7 @@ def _restore_pool_state(client: Client, backup: Backup, wait_s: float) -> int:
     """
     safe_s = time.monotonic() + wait_s
     _retry_request(lambda: client.restore(backup.saved))
-    if backup.policy:
+    if backup.policy and not backup.is_site:
         _retry_request(lambda: client.install_policy(backup.policy, anyway=True))
     # Clients may use seats from the lost servers until `safe_s`, so grant none before then.
     time.sleep(max(0.0, safe_s - time.monotonic()))

@@ -73,9 +73,9 @@ def save(pool: PoolOptions, file: Path, directory: Path, force: bool) -> None:
     if target.exists() and not target.is_file():
         raise CommandError(f"{file} is not a regular file")
     pool.load_defaults_from_directory(directory)
-    folder, warnings = back_up_directory(directory)
     with pool.create_client() as client:
         seen = client.pool()
+    folder, warnings = back_up_directory(directory, is_site=bool(seen.site))
     with pool.pinned_to_one_server(seen).create_client() as client:
         saved = client.saved()
         license, policy = client.license().text, client.policy().text
@@ -136,13 +136,14 @@ def _verify_backup(archive: BackupArchive, directory: Path) -> Backup:
 
 def _backup_warnings(backup: Backup, directory: Path) -> Iterator[str]:
     """Yield a warning for each thing that would be missing after restoring `backup`."""
-    if not backup.license:
+    if not backup.license and not backup.is_site:
         yield "the pool has no license. If it is waiting to be restored, keep the earlier backups"
     if not backup.has_pool_key:
+        loss = "licenses that are bound to this pool are invalid"
         yield (
             f"{directory / POOL_SECRET_FILE} is missing or belongs to another pool: without it, "
-            "licenses that are bound to this pool are invalid after a restore. Copy it from the "
-            "data_dir of any server, and back up again"
+            f"{'the site must join again' if backup.is_site else loss} after a restore. Copy it "
+            "from the data_dir of any server, and back up again"
         )
     servers = backup.directory.load_servers(directory)
     for name in backup.state.servers:

@@ -9,7 +9,6 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from licraft.cli.common.errors import NOT_AUTHORIZED, OK, UNAVAILABLE
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import join_names, print_json, print_message, wrap_to_terminal
 from licraft.cli.common.param_types import DurationParam
@@ -18,6 +17,7 @@ from licraft.cli.site.site_file import read_ca_certificates, read_site_file
 from licraft.client import Client, server_urls
 from licraft.client.proxy import resolve_proxy
 from licraft.schema.site_status import ParentView
+from licraft.util.exit_statuses import NOT_AUTHORIZED, OK, UNAVAILABLE
 
 FIRST_LEASE_WAIT_S = 15.0
 _FLOOR_WAIT_S = 3.0

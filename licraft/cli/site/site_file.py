@@ -46,7 +46,8 @@ def format_site_file(file: SiteFile) -> str:
 def read_site_file(path: str) -> SiteFile:
     """Read a site file, or the JSON of `licraft site add --json`. Raises CommandError."""
     name, text = display_path(path), read_text(path, _MAX_FILE_BYTES, "replace")
-    text = text.replace("\0", "")  # UTF-16 without a byte order mark
+    # These come from UTF-16 without a byte order mark, and from quoted-printable email.
+    text = text.replace("\0", "").replace("=\n", "")
     blocks = set(_find_blocks(extract_pem(text), _LABEL))
     if len(blocks) > 1:
         raise CommandError(f"{name} contains {len(blocks)} site files: keep only one")
@@ -65,7 +66,7 @@ def _find_blocks(pem: str, label: str) -> list[str]:
 
 
 def _unpack(block: str) -> bytes:
-    encoded = re.sub(r"[=\s]", "", block.split("-----")[2])
+    encoded = "".join(block.split("-----")[2].split())
     decompressor = zlib.decompressobj()
     data = decompressor.decompress(base64.b64decode(f"{encoded}=="), _MAX_FILE_BYTES)
     if not decompressor.eof:

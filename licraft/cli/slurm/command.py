@@ -26,6 +26,7 @@ import click
 from licraft.cli.common.errors import DENIED, OK
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import print_message
+from licraft.cli.common.site_seats import count_seats_in_other_pools, count_total_seats
 from licraft.cli.common.unattended_connections import connect_with_leader, with_machine_token
 from licraft.cli.slurm.booking_sync import find_booking_updates
 from licraft.cli.slurm.products import count_payable_seats, list_names, map_license_names
@@ -86,8 +87,8 @@ def compute_desired_resources(
     unsure: dict[str, str] = {}
     for seats in features:
         own = DesiredResource(
-            max(0, seats.entitled - seats.retired),
-            seats.in_use + seats.commuters - (seats.leveled or 0),
+            max(0, count_total_seats(seats) - seats.retired),
+            seats.in_use + seats.offline + seats.booked + count_seats_in_other_pools(seats),
         )
         # Slurm needs a count, so give it the most that one booking may ask for.
         listed = own._replace(seats=max(MAX_COUNT, own.in_use)) if seats.uncounted else own

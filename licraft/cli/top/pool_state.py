@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 
 from licraft.cli.common.pool_summary import (
+    count_idle_seats_at_sites,
     count_needed_seats,
     count_reserved_seats,
     count_used_seats,
@@ -59,12 +60,9 @@ class ObservedPool:
 
 
 def count_free_seats(seats: FeatureView) -> int:
-    """Return the number of seats available to anyone: not in use, reserved or booked."""
-    return (
-        max(0, seats.deployed - count_used_seats(seats) - count_reserved_seats(seats))
-        if seats.status == "valid"
-        else 0
-    )
+    """Return the number of seats available to anyone: not in use, reserved, booked or leased."""
+    taken = count_used_seats(seats) + count_reserved_seats(seats) + count_idle_seats_at_sites(seats)
+    return max(0, seats.deployed - taken) if seats.status == "valid" else 0
 
 
 def _fullness_sort_key(seats: FeatureView) -> tuple[object, ...]:

@@ -30,7 +30,7 @@ from licraft.cli.common.pool_summary import (
     format_use,
 )
 from licraft.cli.common.queue_messages import format_queue_position, format_wait_reason
-from licraft.cli.features import PRODUCT_COLUMNS
+from licraft.cli.features import FEATURE_COLUMNS, PRODUCT_COLUMNS, list_omitted_site_columns
 from licraft.cli.top.pool_state import SORT_ORDERS, ObservedPool, count_free_seats
 from licraft.cli.top.ui_state import UiState
 from licraft.schema.checkouts import AuthorizationView
@@ -43,6 +43,7 @@ T = TypeVar("T")
 
 _BAR_WIDTH = 16
 _MAX_PRODUCTS = 2
+_SITE_COLUMNS = ("AT PARENT", "AT SITES")
 _OVERVIEW_KEY_HINTS = "q quit   ? help   Enter open   / search   s sort   d denials"
 _FEATURE_KEY_HINTS = "Esc back   / search   d denials   q quit"
 _HELP = """\
@@ -134,6 +135,8 @@ def _render_header(observed: ObservedPool, ui: UiState) -> list[Text]:
             style="bold" if well else "bold yellow",
         )
     about = f"pool {observed.pool.shown_as or observed.pool.pool}, sorted by {ui.order}"
+    if observed.pool.site:
+        about = f"site {observed.pool.site} of {observed.pool.parent}, {about}"
     if ui.feature:
         about = _summarize_feature(ui.feature, observed)
     if ui.search and not ui.is_typing_search:
@@ -152,6 +155,8 @@ def _summarize_feature(name: str, observed: ObservedPool) -> str:
     )
     status = "" if found.status == "valid" else f", {found.status}"
     idle = f", {count_reserved_seats(found)} reserved" if count_reserved_seats(found) else ""
+    if found.at_sites:
+        idle += f", {found.at_sites} leased to sites, whose holders are not listed here"
     return f"{name}: {format_use([found])}{idle}{waits}{status}"
 
 
@@ -159,6 +164,7 @@ def _render_feature_table(
     observed: ObservedPool, ui: UiState, columns: int, room: int
 ) -> list[Text]:
     denied = observed.count_recent_denials()
+    omitted = list_omitted_site_columns(observed.features)
     table: dict[str, Callable[[FeatureView], object]] = {
         "FEATURE": lambda feature: feature.feature,
         "": _render_usage_bar,
@@ -166,6 +172,7 @@ def _render_feature_table(
         "RESERVED": lambda feature: count_reserved_seats(feature) or None,
         "SEATS": lambda feature: "uncounted" if feature.uncounted else feature.deployed,
         "FREE": lambda feature: NO_LIMIT if feature.uncounted else count_free_seats(feature),
+        **{name: FEATURE_COLUMNS[name] for name in _SITE_COLUMNS if name not in omitted},
         "NEEDED": lambda feature: count_needed_seats(feature) or None,
         "QUEUE": lambda feature: count_waiting_requests(feature) or None,
         "DENIED": lambda feature: denied[feature.feature] or None,
@@ -182,7 +189,7 @@ def _render_feature_table(
     ):
         del table["QUEUE"]
     spare = ("STATUS", "", "DENIED", "PRODUCTS")
-    optional = (*spare, "SEATS", "NEEDED", "QUEUE", "RESERVED", "IN USE")
+    optional = (*spare, *_SITE_COLUMNS, "SEATS", "NEEDED", "QUEUE", "RESERVED", "IN USE")
     found = visible_features(observed, ui)
     chosen = ui.selected_row([feature.feature for feature in found])
     return _render_table(
@@ -305,7 +312,7 @@ def _feature_color(feature: FeatureView) -> str:
     """
     if count_needed_seats(feature) or feature.status != "valid":
         return "red"
-    return "yellow" if not count_free_seats(feature) else ""
+    return "yellow" if not (count_free_seats(feature) or feature.obtainable) else ""
 
 
 def _render_table(

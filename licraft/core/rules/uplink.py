@@ -97,6 +97,7 @@ def accept_lease(state: PoolState, command: AcceptLease, events: list[Event]) ->
     uplink.accepted, uplink.accepted_at_s = command.serial, state.median_wall_clock_s
     uplink.leases, uplink.length_s, uplink.error = dict(command.leases), command.length_s, ""
     uplink.delegation, uplink.scarce = command.delegation, command.scarce
+    uplink.taken = dict(command.taken)
     if new is not None:
         uplink.catalog = new.catalog
     _install_leased_seats(state, uplink, None if new is None else new.codes, events)

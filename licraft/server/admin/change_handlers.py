@@ -506,7 +506,14 @@ class AdminChangeHandlers:
             return Problem(
                 400, DenialCode.INVALID_REQUEST, "the number of seats must not be 0", field="count"
             )
-        server = request.to or ""
+        server, uplink = request.to or "", self._context.state.uplink
+        if uplink is not None:
+            site, parent = uplink.connection.site, uplink.connection.parent
+            detail = (
+                f"this pool is the site {site}, whose seats follow its demand: set its floor or "
+                f"cap in the pool {parent}, with `licraft site set {site}`"
+            )
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
 
         def exceeds(_: FeatureSeats, left: int) -> str:
             if request.count > 0:

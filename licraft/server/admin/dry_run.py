@@ -40,6 +40,7 @@ from licraft.server.seats.ledger_messages import LendableSeats
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.token_fields import client_fields
 from licraft.server.seats.waiters import Waiter
+from licraft.server.sites.availability import RemoteSeatEstimator
 from licraft.util.clock import format_timestamp
 
 MAX_HOLDERS = 100
@@ -67,7 +68,9 @@ class CheckoutDryRun:
         admission: AdmissionController,
         obtaining: SeatAcquirer,
         holders: LargestHolders,
+        other_pools: RemoteSeatEstimator,
     ) -> None:
+        self._other_pools = other_pools
         self._holders = holders
         self._context = context
         self._lease = lease
@@ -118,6 +121,9 @@ class CheckoutDryRun:
         if isinstance(check, Check):
             check.contact = self._context.state.contact_for(feature)
             counted = check.paid.feature if check.paid else feature
+            if (uplink := self._context.state.uplink) is not None:
+                check.parent = uplink.connection.parent
+                check.leasable = self._other_pools.most_leasable(counted)
             if counts := self._views.count_named_users(counted):
                 listed = self._context.state.named_users[counted].users.get(user_key(user))
                 check.named_users = counts
@@ -177,7 +183,28 @@ class CheckoutDryRun:
             return 0
         others = await self._query_peer_seats(request.feature)
         waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
-        return self._max_grantable_seats(waiter, request, seats, others)
+        own = self._max_grantable_seats(waiter, request, seats, others)
+        return own + self._count_seats_in_other_pools(request)
+
+    def _count_seats_in_other_pools(self, request: CheckoutRequest) -> int:
+        """Return the seats that the parent or the sites would give, if nobody waits for them."""
+        is_waited_for = self._grants.queue(request.feature).ready
+        may_ask = self._can_commit_borrow() and not is_waited_for
+        return self._other_pools.count_for(request) if may_ask else 0
+
+    def _add_seats_in_other_pools(self, request: CheckoutRequest, way: GrantPlan, own: int) -> int:
+        """Return the `own` seats plus those from other pools, as far as the policy allows."""
+        remote = self._count_seats_in_other_pools(request)
+        if not remote or self._is_unlimited(request.feature):
+            return own
+
+        def is_refused(count: int) -> bool:
+            asked = replace(request, count=count)
+            denial = way.demand and self._rights.predict_denial(asked, way.demand)
+            return bool(denial and denial.code != DenialCode.NO_SEATS)
+
+        most = min(own + remote, max(request.count, MAX_COUNT))
+        return max(own, bisect_left(range(1, most + 1), True, key=is_refused))
 
     def _count_affordable_seats(self, request: PaidRequest, client: ClientInfo, units: int) -> int:
         """Return the most seats of a product that one checkout could get at a request's price."""
@@ -227,6 +254,7 @@ class CheckoutDryRun:
             unused = self._rights.max_claimable_seats(
                 request, demand, min(unused, count - 1) if is_blocked else unused
             )
+        local, unused = unused, self._add_seats_in_other_pools(request, way, unused)
         if self._would_borrow_seats(seats, count) and not self._can_commit_borrow():
             detail = (
                 f"{self._context.name} cannot reach a majority of the pool, so it cannot "
@@ -246,6 +274,7 @@ class CheckoutDryRun:
                 in_use=in_use,
                 in_service=seats.deployed,
                 uncounted=(seats.is_unlimited and unused >= MAX_COUNT) or UNSET,
+                elsewhere=(unused - local) or UNSET,
             )
         denied = refusal or self._answers.build_denial(
             DenialCode.NO_SEATS, seats, count, in_use, waiting
@@ -459,7 +488,7 @@ class CheckoutDryRun:
         return ""
 
     def _describe_booked_and_offline_seats(self, feature: str) -> str:
-        """Describe a feature's booked and offline seats, and when they become free.
+        """Describe a feature's booked, offline and leased seats, and when they become free.
 
         Return "" if there are none.
         """
@@ -482,6 +511,8 @@ class CheckoutDryRun:
                 until = f"until {time} UTC for {whose}"
                 most = until if len(found) == 1 else f"the first of them {until}"
                 said.append(f"{count} {'is' if count == 1 else 'are'} {how} {most}")
+        if leased := self._views.count_seats_at_sites(feature):
+            said.append(f"{leased} {'is' if leased == 1 else 'are'} leased to sites")
         return " and ".join(said)
 
 

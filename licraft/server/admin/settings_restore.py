@@ -21,6 +21,8 @@ from licraft.core.codec import CodecError
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.commands import AddAllocations, Command, SetBorrowing, SetDistribution, SetPool
 from licraft.core.seat_distribution import format_distribution
+from licraft.core.site_commands import SetSiteLimits
+from licraft.core.sites import SiteLimits
 from licraft.core.state import PoolState
 from licraft.schema.pool import PoolSettings, SavedPool, SettingChanges
 from licraft.schema.problems import Problem
@@ -95,7 +97,27 @@ class SettingsRestorer:
             elif seats.target or seats.limits or seats.retired:
                 why = "uncounted" if is_uncounted else "not licensed"
                 steps.append(_SettingDiff(f"the settings of {name}: the feature is {why}", None))
-        return steps
+        return steps + list(_diff_site_limits(own, saved))
+
+
+def _diff_site_limits(own: PoolState, saved: PoolState) -> Iterator[_SettingDiff]:
+    """Yield the differences in the sites' floors, caps and lease times. No credential changes."""
+    for name, site in sorted(saved.sites.items()):
+        if name not in own.sites:
+            yield _SettingDiff(f"the site {to_safe_line(name)}: add it again", None)
+            continue
+        current = own.sites[name].limits
+        for feature in sorted(site.limits.keys() | current.keys()):
+            new, old = site.limits.get(feature, SiteLimits()), current.get(feature, SiteLimits())
+            what = f"site {name}, limits for {to_safe_line(feature) or 'all features'}"
+            command = SetSiteLimits(name, {feature: new})
+            yield from _diff_if_changed(what, _describe_limits(new), _describe_limits(old), command)
+
+
+def _describe_limits(limits: SiteLimits) -> str:
+    lease = limits.lease_s and format_duration(limits.lease_s)
+    values = {"floor": limits.floor, "cap": limits.cap, "lease": lease}
+    return ", ".join(f"{name} {value}" for name, value in values.items() if value is not None)
 
 
 def _validate_settings(saved: PoolState) -> None:

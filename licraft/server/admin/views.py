@@ -326,10 +326,15 @@ class PoolViews:
             in_use_at_sites=sites.in_use[seats.feature] if sites else UNSET,
             withheld=seats.shown_withheld if sites else UNSET,
             leasable=self._leased.most_seats(seats.feature) if state.uplink else UNSET,
+            obtainable=self._leased.count_obtainable(seats.feature) if state.uplink else UNSET,
             leveled=seats.leveled if products else UNSET,
             products=products or UNSET,
             prices=self.products.list_prices(seats.feature) or UNSET,
         )
+
+    def count_seats_at_sites(self, feature: str) -> int:
+        """Return how many seats of a feature this pool has leased to its sites."""
+        return self._kept.seats_at_sites().leased[feature]
 
     def count_named_users(self, feature: str) -> NamedUserCounts | UnsetType:
         """Return a feature's licensed and assigned places, if it is licensed to named users."""

@@ -79,6 +79,15 @@ class LeasedSeats:
         found = self.features().get(feature)
         return 0 if found is None else found.most
 
+    def count_obtainable(self, feature: str) -> int:
+        """Return how many more seats the parent would lease, judging by its last answer."""
+        uplink, found = self.uplink, self.features().get(feature)
+        seats = self._context.state.table.features.get(feature)
+        if found is None or seats is None or uplink.error or feature in uplink.scarce:
+            return 0
+        left = sum(each.licensed for each in found.classes) - uplink.taken.get(feature, 0)
+        return max(0, min(found.most, left) - seats.entitled)
+
     def seconds_left(self, feature: str) -> float | None:
         """Return for how long a feature's seats may be used, or 0 if their lease has ended.
 

@@ -134,6 +134,11 @@ class LicenseManager:
         """The public keys with which this server verifies license codes."""
         return self._keys
 
+    @property
+    def configured_vendor_keys(self) -> Sequence[VendorPublicKey]:
+        """The part of `vendor_keys` that does not come from a site's parent."""
+        return self._own_keys
+
     def is_verified(self, feature: str) -> bool:
         """Return whether this server's vendor keys verify the feature's license codes."""
         return feature not in self._unverified_features

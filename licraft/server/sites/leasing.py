@@ -21,6 +21,7 @@ from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.site_demand import DemandPublisher
 from licraft.server.context import ServerContext
 from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.sites.availability import TakenSeatCounter
 from licraft.server.sites.catalog import CatalogCache, ParentCatalog
 from licraft.server.sites.gateway import SiteGateway, replay_error
 from licraft.server.sites.gathering import SeatGatherer
@@ -57,6 +58,7 @@ class SiteLeasing:
         demand: DemandPublisher,
         catalogs: CatalogCache,
         gateway: SiteGateway,
+        taken: TakenSeatCounter,
     ) -> None:
         self._context = context
         self._gatherer = gatherer
@@ -66,6 +68,7 @@ class SiteLeasing:
         self._demand = demand
         self._catalogs = catalogs
         self._gateway = gateway
+        self._taken = taken
         self._latest: dict[str, tuple[str, int]] = {}
         """The instance and serial of each site's last request here, which may be in progress."""
 
@@ -87,6 +90,7 @@ class SiteLeasing:
             site = state.sites[name]
             offers = self._plan_offers(site, request, catalog)
             answer, seats = self._build_answer(site, request, offers, catalog, key)
+            answer.taken = self._taken.count_for(name, catalog)
             unserved = {f: request.features[f] for f, offer in offers.items() if offer.must_wait}
             self._queue.update(name, request.instance, request.serial, unserved, catalog)
             command = RenewSite(

@@ -183,7 +183,13 @@ class ParentLink:
         )
         catalog = await self._read_catalog(serial, answer.catalog) if answer.catalog else None
         accept = AcceptLease(
-            serial, answer.leases, answer.length_s, answer.delegation, tuple(answer.scarce), catalog
+            serial,
+            answer.leases,
+            answer.length_s,
+            answer.delegation,
+            tuple(answer.scarce),
+            catalog,
+            tuple(answer.taken.items()),
         )
         if not await self._commit(accept):
             return

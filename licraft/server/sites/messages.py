@@ -116,6 +116,7 @@ class LeaseAnswer(Struct, tag=True):
     short: list[str]
     scarce: list[str]
     catalog: CatalogUpdate | None
+    taken: dict[str, int] = {}
 
 
 class WatchRequest(SiteRequest):

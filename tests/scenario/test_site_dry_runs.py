@@ -1,0 +1,81 @@
+"""Dry runs and seat counts include the seats that a checkout would get from another pool."""
+
+import pytest
+from support.sites import Company, ask
+
+from licraft.schema.checkouts import Authorization
+from licraft.schema.features import AllocationsRequest
+from licraft.schema.policies import PolicyRequest
+
+RENEWED_S = 20.0
+"""Longer than the pause between two renewals of the test's lease."""
+
+
+async def check(pool, count=1, user="ann", version=""):
+    return await pool.server("alpha").admin.dry_run.check("cad", count, version, user, "ws1")
+
+
+async def test_a_site_without_seats_predicts_what_the_parent_gives():
+    async with Company() as company:
+        site = await company.add_site()
+        await company.hold(company.parent, 3)
+        await site.advance(RENEWED_S)
+        found = await check(site, 7)
+        assert (found.granted, found.unused, found.elsewhere, found.leasable) == (True, 7, 7, 10)
+        assert not (await check(site, 8)).granted
+        assert not isinstance(await ask(site, 8), Authorization)
+        await site.advance(2 * RENEWED_S)
+        assert isinstance(await ask(site, 7), Authorization)
+
+
+async def test_a_prediction_respects_the_cap_and_the_floors_of_other_sites():
+    async with Company() as company:
+        await company.add_site("oslo", floor=4)
+        lyon, rome = await company.add_site(), await company.add_site("rome", cap=2, floor=1)
+        await lyon.advance(RENEWED_S)
+        assert [(await check(each)).unused for each in (lyon, rome)] == [5, 2]
+
+
+async def test_a_site_without_contact_counts_only_its_own_seats():
+    async with Company() as company:
+        site = await company.add_site(floor=2)
+        site.parent_link.is_cut = True
+        await site.advance(2 * RENEWED_S)
+        found = await check(site, 3)
+        assert (found.granted, found.unused) == (False, 2)
+        assert "no contact" in found.detail
+
+
+@pytest.mark.parametrize(
+    ("rule", "unused"),
+    [("limit: cad, for: everyone, each: 3", 3), ("reserve: cad, for: bob, seats: 4", 6)],
+)
+async def test_a_prediction_at_a_site_follows_the_policy(rule, unused):
+    async with Company() as company:
+        text = f"number: 1\nrules:\n  - {{{rule}}}\n"
+        installed = await company.admin.changes.install_policy(PolicyRequest(text, anyway=True))
+        assert installed.number == 1, installed
+        site = await company.add_site()
+        await site.advance(RENEWED_S)
+        assert (await check(site)).unused == unused
+        assert isinstance(await ask(site, unused), Authorization)
+
+
+async def test_a_parent_counts_the_seats_that_its_sites_would_return():
+    async with Company() as company:
+        site = await company.add_site(floor=2)
+        await (await company.hold(site, 10)).check_in()
+        await site.advance(RENEWED_S)
+        assert company.leased() == 10
+        found = await check(company.parent, 8)
+        assert (found.granted, found.unused, found.elsewhere) == (True, 8, 8)
+        assert "10 are leased to sites" in (await check(company.parent, 9)).detail
+        assert isinstance(await ask(company.parent, 8), Authorization)
+
+
+async def test_a_site_cannot_retire_leased_seats():
+    async with Company() as company:
+        site = await company.add_site(floor=2)
+        changes = site.server("alpha").admin.changes
+        refusal = await changes.add_or_retire_seats("cad", AllocationsRequest(-1))
+        assert "`licraft site set lyon`" in refusal.detail
