@@ -90,6 +90,7 @@ from licraft.server.sites.leasing import SiteLeasing
 from licraft.server.sites.link import ParentLink
 from licraft.server.sites.messages import LeaseRequest, WatchRequest
 from licraft.server.sites.parent_client import ParentClient
+from licraft.server.sites.planner import LeasePlanner
 from licraft.server.sites.queueing import SiteQueue
 from licraft.server.sites.watches import SiteWatches
 from licraft.server.usage.backfill import UsageBackfill
@@ -291,7 +292,8 @@ class SiteComponents:
         signer, responses, demand = clients.proof_signer, clients.responses, clients.demand
         self.leased = leased
         self.parent = ParentClient(context, signer)
-        self.link = ParentLink(context, leased, clients.access_rules, self.parent)
+        planner = LeasePlanner(context, leased, grants)
+        self.link = ParentLink(context, leased, clients.access_rules, self.parent, planner)
         self.catalogs = catalogs = CatalogCache(context, license_manager)
         self.gateway = gateway = SiteGateway(context, responses, signer)
         gatherer = SeatGatherer(context, grants, clients.acquirer)

@@ -64,12 +64,13 @@ class ParentLink:
         leased: LeasedSeats,
         rules: PolicyEvaluator,
         client: ParentClient,
+        planner: LeasePlanner,
     ) -> None:
         self._context = context
         self._leased = leased
         self._rules = rules
         self._client = client
-        self._planner = LeasePlanner(context, leased)
+        self._planner = planner
         self._watch_numbers = count(1)
         self._is_leading = False
         self._planned: tuple[int, float] = 0, 0.0

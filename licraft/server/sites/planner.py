@@ -22,6 +22,7 @@ from licraft.core.state import PoolState
 from licraft.core.uplink import FeatureLease
 from licraft.server.context import ServerContext
 from licraft.server.license.leased_seats import LeasableFeature, LeasedSeats
+from licraft.server.seats.grants import GrantManager
 from licraft.server.sites.messages import MAX_WISHES, FeatureReport, Wish, limit_wishes
 
 SPARE_FOR_S = 60.0
@@ -56,8 +57,9 @@ class LeasePlan:
 class LeasePlanner:
     """Derives a site's request from its replicated state."""
 
-    def __init__(self, context: ServerContext, leased: LeasedSeats) -> None:
+    def __init__(self, context: ServerContext, leased: LeasedSeats, grants: GrantManager) -> None:
         self._context = context
+        self._grants = grants
         self._leased = leased
         self._trends: dict[str, _Trend] = {}
 
@@ -108,7 +110,7 @@ class LeasePlanner:
         state, now, name = self._context.state, self._context.now(), seats.feature
         report, trend = plan.reports[name], self._trends.setdefault(name, _Trend())
         leased, is_mixed = sum(report.keeps.values()), len(feature.classes) > 1
-        in_use = report.in_use = _count_in_use(state, seats, demand)
+        in_use = report.in_use = self._count_in_use(seats, demand)
         if leased > trend.leased:
             trend.grown_s = now
         trend.leased, trend.least_in_use = leased, min(trend.least_in_use, in_use)
@@ -131,9 +133,10 @@ class LeasePlanner:
                 report.waited_s = min(MAX_LEASE_S, max(0, state.time_s - rows[0].since_s))
         is_stuck = bool(rows) and (is_mixed or bool(report.first))
         if is_short or (is_stuck and is_mixed and room < rows[0].first):
-            # The servers report their use with a delay, so new seats may only seem to be unused.
+            # Other servers report their use with a delay, so new seats may only seem to be unused.
+            delay_s = state.lease_s / 2 if len(state.servers) > 1 else _ARRIVAL_S
             needed = max(feature.limits.floor, in_use + (0 if is_stuck else waiting))
-            kept = needed if now > trend.grown_s + state.lease_s / 2 else leased
+            kept = needed if now > trend.grown_s + delay_s else leased
         else:
             kept = _count_seats_to_keep(trend, wanted, in_use, now)
         order = _rarest_first(feature) if is_short else _rank_classes(state, feature)[::-1]
@@ -141,6 +144,20 @@ class LeasePlanner:
             lower := _shrink(state, seats, feature, report.keeps, leased - kept, order)
         ):
             plan.shrink_to[name] = lower
+
+    def _count_in_use(self, seats: FeatureSeats, demand: Mapping[str, list[SeatDemand]]) -> int:
+        """Return the seats that no new checkout can get, as far as the servers have reported."""
+        total = seats.commuters
+        for name, allocated in seats.allocations.items():
+            server = self._context.state.servers[name]
+            if name in demand:
+                total += min(allocated, demand[name][0].in_use)
+            elif server.is_active:
+                in_use = self._grants.ledger.in_use if name == self._context.name else server.in_use
+                total += min(allocated, in_use.get(seats.feature, 0))
+            elif not (server.has_reclaimable_seats or seats.is_unlimited):
+                total += allocated
+        return total
 
     def _count_wanted_seats(
         self,
@@ -178,22 +195,6 @@ def _count_seats_to_keep(trend: _Trend, wanted: int, in_use: int, now: float) ->
         return trend.leased
     trend.least_in_use = in_use
     return trend.most_wanted
-
-
-def _count_in_use(
-    state: PoolState, seats: FeatureSeats, demand: Mapping[str, list[SeatDemand]]
-) -> int:
-    """Return the seats that no new checkout can get, as far as the servers have reported."""
-    total = seats.commuters
-    for name, allocated in seats.allocations.items():
-        server = state.servers[name]
-        if name in demand:
-            total += min(allocated, demand[name][0].in_use)
-        elif server.is_active:
-            total += min(allocated, server.in_use.get(seats.feature, 0))
-        elif not (server.has_reclaimable_seats or seats.is_unlimited):
-            total += allocated
-    return total
 
 
 def _list_remaining_promises(state: PoolState) -> Counter[str]:
