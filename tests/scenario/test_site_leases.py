@@ -74,6 +74,7 @@ async def test_requests_at_several_pools_are_served_in_order_and_none_sits_on_a_
         for pool in (oslo, company.parent, lyon):
             waiting.append(asyncio.ensure_future(company.hold(pool, 8, wait=39.0)))
             await lyon.advance(3.0)
+        assert company.admin.views.get_feature("cad").pool_waiting == 3
         for holder in holders:
             await holder.check_in()
         for place, request in enumerate(waiting):

@@ -128,6 +128,8 @@ class LeasePlanner:
         report.more = list(limit_wishes(more[:MAX_WISHES], room))
         if rows:
             first = rows[0].first - (0 if is_mixed else max(0, leased - in_use))
+            # If the rest must come from checkins here, the request still needs its place there.
+            first = first if is_mixed else min(first, room)
             if 0 < first <= room:
                 report.first = Wish(rows[0].classes, first)
                 report.waited_s = min(MAX_LEASE_S, max(0, state.time_s - rows[0].since_s))
