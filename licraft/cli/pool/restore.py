@@ -325,14 +325,14 @@ def _warn_of_unrestored_changes(backup: Backup, *, older_files: bool) -> None:
         print_message("- later changes to the settings and bookings")
     else:
         print_message("- later changes to the license, policy, settings and bookings")
+        print_message(
+            "- seats checked out offline since: until they expire, usage can exceed the license"
+        )
     if backup.state.sites:
         print_message(
             "- sites that were added, revoked or given higher limits since: until their lease "
             "ends, usage can exceed the license"
         )
-    print_message(
-        "- seats checked out offline since: until they expire, usage can exceed the license"
-    )
     people = backup.manifest.administrators
     if people is None or people:
         names = f" ({join_names(people)})" if people else ""

@@ -147,7 +147,8 @@ def write_off(pool: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
 
     Do this only if the site's servers are destroyed, or will stay off. If they are only cut off,
     they go on granting the seats until the lease ends, and more seats can be in use than are
-    licensed. Without a write-off, the seats come back by themselves at the end of the lease.
+    licensed. So can seats that the site gave out for offline use. Without a write-off, the seats
+    come back by themselves at the end of the lease.
 
     A write-off is recorded in the audit log. A vendor can forbid it.
 

@@ -1,0 +1,101 @@
+"""`licraft site`, and backups at both ends of a link, with real servers."""
+
+import json
+import shutil
+
+import pytest
+from support.processes import READY_S, wait_for
+from support.relays import Network
+from support.site_processes import leased, relay_to, wait_until_usable
+
+pytest_plugins = ["support.pool_fixtures"]
+
+
+def run(pool, command, status=0):
+    done = pool.licraft(*command.split())
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+def add_site(parent, site, options):
+    def add():
+        # The server needs a moment to adopt the state version that sites depend on.
+        return parent.licraft("site", "add", "lyon", *options.split()).stdout
+
+    (site.directory / "lyon.site").write_text(wait_for(add, READY_S, "the site is added"))
+
+
+def wipe(pool):
+    pool.kill("alpha")
+    shutil.rmtree(pool.directory / "data" / "alpha")
+    pool.start()
+
+
+def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
+    parent, site = make_pool({"cad": 10}, servers=1, https=True), make_pool(servers=1)
+    parent.environ["LICRAFT_CA"] = str(parent.directory / "ca.crt")
+    (site.directory / "vendor.pub").unlink()
+    site.kill("alpha")
+    site.start()
+    site.wait_ready()
+    add_site(parent, site, "--floor cad=2 --cap 6")
+    assert "lyon: has not joined yet" in run(parent, "status")
+    assert "connected" in run(site, f"site join lyon.site --wait {READY_S}")
+    wait_until_usable(site, 2)
+
+    # A lease from before does not make a wrong CA look right.
+    assert "no lease" in run(site, "site join lyon.site --parent-ca ca.crt --wait 0.3", 3)
+    run(site, f"site join lyon.site --wait {READY_S}")
+
+    assert run(site, "free cad") == "6\n"
+    assert "this site can lease only 6" in run(site, "exec cad -n 7 -- true", 1)
+    assert "against the parent pool" in run(site, "license request", 2)
+    assert "Total of 6 licenses issued" in run(site, "lmstat -a")
+    assert "2 RESERVATIONs for GROUP sites" in run(parent, "lmstat -a")
+
+    changed = json.loads(
+        run(parent, "site set lyon --lease cad=1h --json").partition("licraft:")[0]
+    )
+    assert changed["limits"] == {"cad": {"floor": 2, "cap": None, "lease": 3600}}
+    assert changed["defaults"]["cap"] == 6
+
+    assert "runs on its own with 2 cad" in run(parent, "site revoke lyon")
+    assert "refuses this site" in run(site, f"site join lyon.site --wait {READY_S}", 5)
+    assert "request fewer" not in run(site, "exec cad -n 5 -- true", 1)
+    assert "may still hold seats" in run(parent, "site remove lyon", 2)
+    assert "usage can then exceed the license" in run(parent, "site write-off lyon", 1)
+    assert leased(parent) == 2
+    assert "wrote off 2 seats" in run(parent, "site write-off lyon --yes")
+    run(parent, "site remove lyon")
+    assert "no sites" in run(parent, "site list")
+
+
+@pytest.mark.gate
+def test_both_ends_are_restored_from_backups(make_pool):
+    parent, site = make_pool({"cad": 10}, servers=1), make_pool(servers=1)
+    (parent.directory / "policy.txt").write_text("number: 1\nrules: [{deny: cad, for: eve}]\n")
+    add_site(parent, site, "--floor 2 --cap 6")
+    run(parent, "policy install policy.txt --anyway")
+    with Network("site", "parent") as network:
+        run(site, f"site join lyon.site --parent {relay_to(network, parent)[0]} --wait {READY_S}")
+        wait_until_usable(site, 2)
+        assert [run(each, "pool save saved.tgz").count("\n") for each in (parent, site)] == [1, 1]
+
+        run(parent, "site set lyon --floor 4")
+        wait_until_usable(site, 4)
+        network.isolate("site")
+        wipe(parent)
+        assert "withheld until each site has reported" in run(
+            parent, "pool restore saved.tgz --now"
+        )
+        assert "lyon: no contact since this pool was restored" in run(parent, "status")
+        assert run(parent, "free cad") == "4\n"
+        network.mend_all()
+        wait_for(lambda: not parent.feature("alpha")["withheld"], READY_S, "the site reports")
+
+        wipe(site)
+        assert "write-off lyon --earlier" in run(site, "pool restore saved.tgz")
+        wait_until_usable(site, 2)
+        assert "line 2" in run(site, "why cad --user eve", 1)
+        run(parent, "site write-off lyon --earlier --yes")
+        assert leased(parent) == 2
