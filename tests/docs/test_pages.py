@@ -24,7 +24,7 @@ NEEDS_A_CLUSTER = ROOT / "docs/kubernetes.rst"
 PAGES = [README, *sorted({*(ROOT / "docs").glob("*.rst")} - {NEEDS_A_CLUSTER})]
 
 AT_ONCE = 3
-SECRET = (".key", ".token", ".tgz")
+SECRET = (".key", ".token", ".tgz", ".site")
 
 # What a clone does not have: made by `make`, Python and the tests.
 MADE = shutil.ignore_patterns(

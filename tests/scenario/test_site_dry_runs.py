@@ -1,8 +1,9 @@
 """Dry runs and seat counts include the seats that a checkout would get from another pool."""
 
 import pytest
-from support.sites import Company, ask
+from support.sites import LEASE_S, Company, ask
 
+from licraft.cli.common.site_seats import count_seats_in_other_pools
 from licraft.schema.checkouts import Authorization
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
@@ -44,6 +45,10 @@ async def test_a_site_without_contact_counts_only_its_own_seats():
         found = await check(site, 3)
         assert (found.granted, found.unused) == (False, 2)
         assert "no contact" in found.detail
+        await site.advance(LEASE_S)
+        ended = site.server("alpha").admin.views.get_feature("cad")
+        assert (ended.status, "lease has ended" in ended.warning) == ("expired", True)
+        assert count_seats_in_other_pools(ended) == ended.leasable == 10
 
 
 @pytest.mark.parametrize(

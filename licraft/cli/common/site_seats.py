@@ -17,6 +17,8 @@ def count_seats_in_other_pools(seats: FeatureView) -> int:
     """Return the part of the total that this pool's sites have, or that its parent cannot give."""
     if seats.uncounted:
         return 0
+    if seats.leasable and seats.status != "valid":  # The lease has ended.
+        return max(0, seats.leasable - seats.in_use - seats.offline - seats.booked)
     if seats.leasable:
         return max(0, seats.leasable - seats.entitled - (seats.obtainable or 0))
     return (seats.at_sites or 0) + (seats.withheld or 0)

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import re
+import stat
+import sys
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 import click
@@ -74,6 +78,7 @@ def add(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
         before = next((_limits_of(each) for each in client.sites().sites if each.name == name), {})
         settings = apply_changes(changes, before)
         file = replace(client.add_site(name, settings), ca=ca)
+    _make_output_private()
     pool.print_result(file, format_site_file(file))
     limits = before | settings.features | ({"": settings.defaults} if settings.defaults else {})
     for warning in find_ineffective_limits(changes, limits, features):
@@ -84,6 +89,13 @@ def add(pool: PoolOptions, name: str, changes: LimitChanges) -> None:
     )
     if all(is_loopback(urlsplit(url).hostname or "") for url in file.urls):
         print_message(f"{file.urls[0]} is a local address: on other machines, add --parent URL")
+
+
+def _make_output_private() -> None:
+    """Let only the owner read a file to which the shell has redirected standard output."""
+    with suppress(OSError, ValueError, AttributeError):  # No descriptor, not ours, or Windows
+        if stat.S_ISREG(os.fstat(sys.stdout.fileno()).st_mode):
+            os.fchmod(sys.stdout.fileno(), 0o600)
 
 
 def _limits_of(found: SiteView) -> dict[str, SiteLimitsBody]:

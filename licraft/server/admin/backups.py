@@ -14,6 +14,7 @@ from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.commands import RestorePart, RestorePool
 from licraft.core.rules.pool_clock import MAX_TIMESTAMP_S
 from licraft.core.rules.restore import is_restorable
+from licraft.core.site_commands import AddSite
 from licraft.core.state import PoolState
 from licraft.core.state_copy import copy_state
 from licraft.replication.snapshot import MAX_SNAPSHOT_BYTES
@@ -56,6 +57,9 @@ class BackupHandler:
             )
         if not await asyncio.to_thread(is_restorable, saved):
             return Problem(409, DenialCode.INVALID_REQUEST, _DAMAGED)
+        if (saved.sites or saved.uplink) and self._context.state.version < AddSite.SINCE:
+            detail = "cannot restore sites yet: upgrade and start all servers of this pool first"
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         encoded = await asyncio.to_thread(split_backup, saved)
         head, *parts = [part for part, _ in encoded]
         fits = sum(len(data) for _, data in encoded) <= PART_BYTES

@@ -290,7 +290,7 @@ class PoolViews:
             denied=queue.denied if queue else 0,
             starts=_format_date(seats.starts),
             expires=_format_date(last_day),
-            status=seats.status,
+            status=CodeStatus.EXPIRED if self._has_lease_ended(seats) else seats.status,
             borrowing=BorrowingView(
                 enabled=seats.is_borrowing_enabled(""),
                 pending=len(seats.pending),
@@ -375,10 +375,16 @@ class PoolViews:
             found.append(VersionView(version or None, count, free, is_uncounted or UNSET))
         return found
 
+    def _has_lease_ended(self, seats: FeatureSeats) -> bool:
+        is_site = self._context.state.uplink is not None
+        return is_site and self._leased.seconds_left(seats.feature) == 0
+
     def _describe_license_problem(self, seats: FeatureSeats) -> str | None:
         """Describe a current or upcoming problem with a feature's license, or return None."""
         if seats.status is not CodeStatus.VALID:
             return explain_license_status(seats)
+        if self._has_lease_ended(seats):
+            return "the site's lease has ended, and its parent pool has not renewed it"
         if seats.is_ending_unlimited:
             return UNCOUNTED_HAS_ENDED
         if seats.excess_seats:
