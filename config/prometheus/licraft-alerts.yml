@@ -99,6 +99,22 @@ groups:
           summary: The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to sync.
           description: Run `licraft status` to identify the disk. Fix it, or move data_dir to another disk.
 
+      # The subject is the site at a parent pool, and the parent pool at a site.
+      - alert: LicraftSiteNoContact
+        expr: max without (instance, server, severity) (licraft_alerts{code=~"(site|parent)_no_contact"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The pool {{ $labels.pool }} has no contact with {{ $labels.subject }}.
+          description: The site works on its own until its lease ends. Run `licraft status` to see when that is.
+
+      - alert: LicraftSiteLeaseEnding
+        expr: max without (instance, server, severity) (licraft_alerts{code=~"(site|parent)_lease_expiry"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The lease between {{ $labels.pool }} and {{ $labels.subject }} is ending or has ended.
+          description: Restore the link. When the lease ends, the site's users lose their seats.
+
       - alert: LicraftTrouble
         expr: max without (instance, server) (licraft_trouble_lines) > 0
         for: 15m

@@ -187,6 +187,31 @@ tests:
               summary: The disk of c:1 takes 5m 0s to sync.
               description: Run `licraft status` to identify the disk. Fix it, or move data_dir to another disk.
 
+  - name: A site without contact fires a warning, and a critical alert before its lease ends.
+    interval: 1m
+    input_series:
+      - series: 'licraft_alerts{pool="acme", instance="a:1", code="site_no_contact", subject="lyon", severity="warning"}'
+        values: "1x20"
+      - series: 'licraft_alerts{pool="acme", instance="a:1", code="site_lease_expiry", subject="lyon", severity="warning"}'
+        values: "_x10 1x10"
+    alert_rule_test:
+      - {eval_time: 4m, alertname: LicraftSiteNoContact, exp_alerts: []}
+      - {eval_time: 6m, alertname: LicraftSiteLeaseEnding, exp_alerts: []}
+      - eval_time: 6m
+        alertname: LicraftSiteNoContact
+        exp_alerts:
+          - exp_labels: {severity: warning, pool: acme, code: site_no_contact, subject: lyon}
+            exp_annotations:
+              summary: The pool acme has no contact with lyon.
+              description: The site works on its own until its lease ends. Run `licraft status` to see when that is.
+      - eval_time: 12m
+        alertname: LicraftSiteLeaseEnding
+        exp_alerts:
+          - exp_labels: {severity: critical, pool: acme, code: site_lease_expiry, subject: lyon}
+            exp_annotations:
+              summary: The lease between acme and lyon is ending or has ended.
+              description: Restore the link. When the lease ends, the site's users lose their seats.
+
   - name: The metrics are also recorded under the names that flexlm_exporter uses.
     interval: 1m
     input_series:

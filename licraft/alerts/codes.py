@@ -114,6 +114,20 @@ CODES: dict[str, AlertType] = {
     "ldap_group_shrank": AlertType(
         "policy", "warning", "licraft policy sync --accept {group}", ("group",)
     ),
+    # At a parent pool, about its sites
+    "site_no_contact": AlertType("sites", "warning"),
+    "site_lease_expiry": AlertType("sites", "warning"),
+    "site_seats_withheld": AlertType("sites", "warning", "licraft site list", pool_wide=True),
+    "site_written_off": AlertType("sites", "warning", identity=("until",)),
+    "site_replaced": AlertType("sites", "warning", "licraft site write-off {about} --earlier"),
+    "site_revoked": AlertType("sites", "info"),
+    "more_sites": AlertType("sites", "warning", "licraft site list", ("alert",)),
+    # At a site, about its parent
+    "parent_not_reached": AlertType("sites", "critical"),
+    "parent_no_contact": AlertType("sites", "warning"),
+    "parent_lease_expiry": AlertType("sites", "warning"),
+    "parent_refused": AlertType("sites", "critical", identity=("reason",)),
+    "lease_clock_unknown": AlertType("sites", "critical", local=True),
     # Advice
     "often_full": AlertType("full", "info", "licraft report usage", advice=True),
     "denials_rising": AlertType("denials", "info", advice=True),

@@ -23,6 +23,11 @@ from prometheus_client.metrics_core import (
 from licraft import __version__
 from licraft.alerts import alerts, legacy_alerts
 from licraft.api.disk_metrics import collect_disk_metrics
+from licraft.api.site_metrics import (
+    collect_parent_metrics,
+    collect_site_counts,
+    collect_site_metrics,
+)
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import CodeStatus
 from licraft.server.license_server import LicenseServer
@@ -30,6 +35,7 @@ from licraft.server.seats.queue_statistics import longest_wait_s, visible_waiter
 
 FEATURES_PER_BATCH = 10
 """How many features are rendered before yielding to the event loop to serve checkouts."""
+_SITES_PER_BATCH = 10
 
 _STATES = ("joining", "new", "up", "down", "draining", "removing")
 _DAY_S = 86_400
@@ -65,6 +71,13 @@ async def render_metrics(server: LicenseServer) -> str:
     for first in range(0, len(products), FEATURES_PER_BATCH):
         await asyncio.sleep(0)
         text.add(feature_metrics.collect_products(products[first : first + FEATURES_PER_BATCH]))
+    if server.state.uplink is not None:
+        text.add(collect_parent_metrics(server.sites.leased))
+    if leads and (sites := sorted(server.state.sites)):
+        text.add(collect_site_counts(server.state))
+        for first in range(0, len(sites), _SITES_PER_BATCH):
+            await asyncio.sleep(0)
+            text.add(collect_site_metrics(server.state, sites[first : first + _SITES_PER_BATCH]))
     return str(text)
 
 
@@ -335,7 +348,14 @@ class _FeatureMetrics:
         uncounted = _feature_gauge("licraft_pool_uncounted", "1 if the license sets no limit")
         places = _feature_gauge("licraft_pool_named_users_licensed", "Places for named users")
         assigned = _feature_gauge("licraft_pool_named_users_assigned", "Places that are taken")
+        at_sites = _feature_gauge("licraft_pool_seats_at_sites", "Seats leased to all sites")
+        withheld = _feature_gauge(
+            "licraft_pool_seats_withheld", "Seats withheld after a restore, until sites report"
+        )
+        leased = _feature_gauge("licraft_pool_seats_leased", "Seats that this site has leased")
+        leasable = _feature_gauge("licraft_pool_seats_leasable", "The most that it could lease")
         pool_held, state = self._server.admin.pool_held, self._server.state
+        sites = pool_held.seats_at_sites()
         expiries = self._server.license_manager.expiry
         for name in features:
             seats = state.table.features.get(name)
@@ -343,17 +363,24 @@ class _FeatureMetrics:
                 continue  # The license changed during this scrape.
             at_servers = sum(used.get(name, 0) for used in self._in_use)
             idle = pool_held.idle_booked_seats(name)
-            in_use.add_metric([name], at_servers + seats.commuters - idle)
-            offline.add_metric([name], seats.commuters - seats.leveled - idle)
+            in_use.add_metric([name], at_servers + seats.commuters - idle - sites.count_idle(name))
+            offline.add_metric([name], seats.commuters - seats.leveled - idle - sites.leased[name])
             booked.add_metric([name], idle)
             reserved.add_metric(
                 [name], sum(pool_held.idle_reserved_seats(seats, at_servers).values())
             )
-            overdrawn.add_metric([name], seats.overdraft_in_use(at_servers))
+            overdrawn.add_metric(
+                [name], seats.overdraft_in_use(at_servers - sites.count_idle(name))
+            )
+            if state.sites:
+                at_sites.add_metric([name], sites.leased[name])
+                withheld.add_metric([name], seats.shown_withheld)
             if seats.is_unlimited:
                 uncounted.add_metric([name], 1)
             else:
-                licensed.add_metric([name], seats.entitled)
+                (licensed if state.uplink is None else leased).add_metric([name], seats.entitled)
+                if state.uplink is not None:
+                    leasable.add_metric([name], self._server.sites.leased.most_seats(name))
                 in_service.add_metric([name], seats.shown_in_service)
                 unallocated.add_metric([name], seats.free)
             if counts := self._server.admin.views.count_named_users(name):
@@ -364,7 +391,8 @@ class _FeatureMetrics:
                 expiry.add_metric([name], _end_of_day_s(last_day))
         yield from (in_use, offline, booked, reserved, overdrawn)
         yield from (licensed, in_service, unallocated, expiry)
-        yield from (metric for metric in (uncounted, places, assigned) if metric.samples)
+        optional = uncounted, places, assigned, at_sites, withheld, leased, leasable
+        yield from (metric for metric in optional if metric.samples)
 
 
 def _feature_gauge(name: str, help: str) -> GaugeMetricFamily:

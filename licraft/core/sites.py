@@ -105,6 +105,8 @@ class Site:
     contact_at_s: int = 0
     renew_s: int = 0
     """Within how many seconds the site was going to send its next request."""
+    shortest_lease_s: int = 0
+    """For how long after `contact_at_s` the site could use all its seats. Only for display."""
     restored_limits: dict[str, SiteLimits] | None = None
     """After a restore of the parent, until the site has reported: its limits in the backup."""
     restored_index: int = 0

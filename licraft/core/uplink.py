@@ -48,6 +48,8 @@ class Catalog:
     limits: dict[str, SiteLimits] = field(default_factory=dict)
     refused: dict[str, str] = field(default_factory=dict)
     """The features and products that the parent does not lease, each with the reason."""
+    renewed: dict[str, str] = field(default_factory=dict)
+    """For features and products with codes that start later: their last day as it is now, or ""."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -66,6 +66,7 @@ _ACTION = re.compile(r"[a-z ]+?(?= \w+=|\Z)")
 _SETTINGS = ("ttl_s", "shown_as", "contacts", "public", "public_names", "muted", "mail_to")
 _HOLDER = r"(?P<count>\d+) of (?P<feature>.*?), (?P<holder>.*)"
 _NAMED_USER = r"feature=(?P<feature>.*?) user=(?P<user>.*)"
+_SITE = r"site=(?P<site>\S+)"
 
 _PARAMS = {
     "install_license": r"license=number (?P<sequence>\d+) of (?P<codes>\d+) codes",
@@ -88,6 +89,9 @@ _PARAMS = {
     "add_allocations": r"feature=(?P<feature>.*) count=(?P<count>-?\d+)(?: to=(?P<server>\S+))?\Z",
     "set_borrowing": r"feature=(?P<feature>.*?)(?: server=(?P<server>\S+))? limits=",
     "restore_pool": r"saved=(?P<pool>\S+) ",
+    **dict.fromkeys(("add_site", "set_site_limits", "revoke_site", "remove_site"), _SITE),
+    "write_off_site": rf"{_SITE}(?: earlier=(?P<earlier>True))?",
+    "join_parent": rf"{_SITE} parent=(?P<parent>.*?) urls=",
 }
 """For each command, a pattern for the fields that follow the command's name in an audit record."""
 

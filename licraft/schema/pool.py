@@ -22,6 +22,7 @@ Topic = Literal[
     "licenses",
     "seats",
     "policy",
+    "sites",
     "full",
     "denials",
     "overdraft",

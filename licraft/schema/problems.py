@@ -15,6 +15,8 @@ NAMED_USERS = "named_users"
 """The `cause` if the user has no place among the named users of a feature."""
 SITE_LEASE = "site_lease"
 """The `cause` if a site has no valid lease for a feature, or cannot lease it at all."""
+SEATS_WITHHELD = "seats_withheld"
+"""The `cause` of a `no_seats` denial while a restored pool waits for its sites to report."""
 RELAY_FAILED = "relay_failed"
 """The `cause` if a request for a particular server got no response from it, and changed nothing."""
 

@@ -368,6 +368,7 @@ class AdminComponents:
             events,
             lambda: self.history.advice,
             lambda: self.queue.deadlock_alerts(),
+            leased,
         )
         self.health.add_alert_source(DegradationAlerts(context, lease.health).current_alerts)
         self.notifier = self.health.notifier

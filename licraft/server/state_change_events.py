@@ -86,7 +86,8 @@ class ChangeEventEmitter:
                 self._emit_pool_event(event)
             if isinstance(event, LicenseChanged):
                 changed = self._detect_seat_count_changes()
-                news = self._detect_license_changes() or _describe_seat_changes(changed)
+                how = "licensed" if self._context.state.uplink is None else "leased"
+                news = self._detect_license_changes() or _describe_seat_changes(changed, how)
                 news += self._detect_price_changes()
                 for text in news if proposed else ():
                     self._events.emit(EventKind.LICENSE, text, licensed=changed)
@@ -178,7 +179,8 @@ class ChangeEventEmitter:
         """Describe how the license file and its validity have changed since the last call."""
         state = self._context.state
         news = []
-        if state.license.sequence != self._sequence:
+        # A site has no license file: its sequence number rises whenever its lease changes.
+        if state.license.sequence != self._sequence and state.uplink is None:
             self._sequence = state.license.sequence
             news.append(f"license file {self._sequence} is installed")
         products = find_invalid_products(state.license, state.pool, state.pool_day, state.pool_key)
@@ -223,8 +225,8 @@ class ChangeEventEmitter:
         }
 
 
-def _describe_seat_changes(changed: dict[str, SeatChange]) -> list[str]:
-    """Return a line that describes the changes in licensed seats, if there are any."""
+def _describe_seat_changes(changed: dict[str, SeatChange], how: str) -> list[str]:
+    """Return a line that describes the changes in licensed or leased seats, if there are any."""
     if not changed:
         return []
     parts = [
@@ -235,4 +237,4 @@ def _describe_seat_changes(changed: dict[str, SeatChange]) -> list[str]:
     more = (
         [f"{len(parts) - _MAX_FEATURES_NAMED} more features"] if parts[_MAX_FEATURES_NAMED:] else []
     )
-    return [f"licensed seats have changed: {', '.join([*parts[:_MAX_FEATURES_NAMED], *more])}"]
+    return [f"{how} seats have changed: {', '.join([*parts[:_MAX_FEATURES_NAMED], *more])}"]

@@ -170,7 +170,7 @@ class FakeLicenseServer:
         self.fatal: list[BaseException] = []
         # With these mocks, `GET /metrics` reports no servers and no features.
         self.engine = self.lease = self.state = self.grants = MagicMock()
-        self.engine.status().syncs = None
+        self.engine.status().syncs = self.state.uplink = None
         self.access_rules = self.products = MagicMock()
         denials = MagicMock(list_recent=self.latest_denials)
         self.activity = SimpleNamespace(
@@ -182,7 +182,9 @@ class FakeLicenseServer:
             ),
             usage_backfill=SimpleNamespace(restore_part=self.restore_usage),
         )
-        self.sites = stub_component(serve_lease=SiteReply, serve_watch=SiteReply)
+        self.sites = stub_component(
+            serve_lease=SiteReply,  serve_watch=SiteReply
+        )
         self.read_barrier = SimpleNamespace(wait=lambda: asyncio.sleep(0))
         self.clients = SimpleNamespace(
             offline=SimpleNamespace(check_in=self.return_offline, iter_seats=self.offline_rows),

@@ -85,7 +85,7 @@ def test_metrics_require_a_token(calm):
 
 @pytest.fixture(scope="module")
 def all_metrics(tmp_path_factory):
-    """The metrics of a leader with products and named users, which are all that there are."""
+    """The metrics of a leader with products and named users: all but those of sites."""
     with run_token_pool(tmp_path_factory.mktemp("tokens") / "pool") as pool:
         code = make_code(pool.vendor, feature="paint", named_users=1)
         assert pool.ask("alpha", "POST", "/v1/license/codes", {"code": code}).status == 200
@@ -102,6 +102,8 @@ def test_rules_and_dashboards_use_only_existing_metrics(all_metrics):
 
 def test_docs_list_every_metric_and_every_alert(all_metrics):
     page = (CONFIG.parent / "docs" / "metrics.rst").read_text()
+    # `test_site_status.py` checks the section about sites.
+    page = re.sub(r"(?s)\nSites\n-----\n.*?\n\n\n", "", page)
     alerts = (RULES / "licraft-alerts.yml").read_text()
     exist = set(re.findall(r"(?:# TYPE (?=licraft_)|alert: )(\w+)", all_metrics + alerts))
     assert set(re.findall(r"(?:licraft_(?!pool_\.)|Licraft)\w+", page)) == exist

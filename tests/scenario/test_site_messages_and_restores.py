@@ -2,17 +2,13 @@
 
 import msgspec
 import pytest
-from support.sites import LEASE_S, TTL_S, Company, ask
+from support.sites import LEASE_S, Company, ask, back_up, restore
 
-from licraft.core.backup import extract_backup
-from licraft.core.backup_parts import split_backup
-from licraft.core.commands import RestorePart, RestorePool
 from licraft.core.site_commands import AcceptLease
 from licraft.core.uplink import FeatureLease
 from licraft.schema.sites import SiteMessage, SiteWriteOff
-from licraft.server.consensus.pool_key import PoolKey, extract_key_seed
+from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.sites.messages import request_text
-from licraft.testing import InProcessPool
 
 LEASE_PATH = "/v1/site/lease"
 
@@ -97,30 +93,6 @@ async def test_a_site_that_sends_nonsense_or_floods_the_parent_costs_the_others_
         await company.hold(oslo, 7)
         await lyon.advance(LEASE_S + 15.0)
         assert company.leased() == 0
-
-
-def back_up(pool):
-    state = pool.server(pool.leader).state
-    return extract_backup(state), state.license.text, extract_key_seed(state.secret).hex()
-
-
-async def restore(company, old, backup, part_bytes=10**6):
-    """Destroy the pool `old`, and return a new one that was restored from its backup."""
-    saved, license_text, seed = backup
-    for name in old.running:
-        old.crash(name)
-    new = InProcessPool(len(old.names), ttl_s=TTL_S, tick_s=0.1, secret=seed, key=old.key)
-    new.parent_link = old.parent_link
-    await company.enter_async_context(new)
-    head, *parts = [piece for piece, _ in split_backup(saved, part_bytes)]
-    server = new.server(new.leader)
-    index = (await server.proposer.submit(RestorePool(head, parts=len(parts)))).count
-    for left, part in zip(reversed(range(len(parts))), parts, strict=True):
-        await server.proposer.submit(RestorePart(index, left, part))
-    if license_text:
-        await server.admin.changes.install_license(license_text)
-    await new.advance(1.0)
-    return new
 
 
 @pytest.mark.parametrize("part_bytes", [10**6, 1])

@@ -3,9 +3,13 @@
 import asyncio
 from contextlib import AsyncExitStack
 
+from licraft.core.backup import extract_backup
+from licraft.core.backup_parts import split_backup
+from licraft.core.commands import RestorePart, RestorePool
 from licraft.schema.checkouts import Authorization
 from licraft.schema.problems import Problem
 from licraft.schema.sites import SiteLimitsBody
+from licraft.server.consensus.pool_key import extract_key_seed
 from licraft.testing import InProcessPool, SiteLink
 from support.named_users import request_for
 
@@ -99,3 +103,27 @@ class Holder:
                 confirm = {result.id: result.down_index}
             elif result.status == "lost":
                 self.until_s = 0.0
+
+
+def back_up(pool):
+    state = pool.server(pool.leader).state
+    return extract_backup(state), state.license.text, extract_key_seed(state.secret).hex()
+
+
+async def restore(company, old, backup, part_bytes=10**6):
+    """Destroy the pool `old`, and return a new one that was restored from its backup."""
+    saved, license_text, seed = backup
+    for name in old.running:
+        old.crash(name)
+    new = InProcessPool(len(old.names), ttl_s=TTL_S, tick_s=0.1, secret=seed, key=old.key)
+    new.parent_link = old.parent_link
+    await company.enter_async_context(new)
+    head, *parts = [piece for piece, _ in split_backup(saved, part_bytes)]
+    server = new.server(new.leader)
+    index = (await server.proposer.submit(RestorePool(head, parts=len(parts)))).count
+    for left, part in zip(reversed(range(len(parts))), parts, strict=True):
+        await server.proposer.submit(RestorePart(index, left, part))
+    if license_text:
+        await server.admin.changes.install_license(license_text)
+    await new.advance(1.0)
+    return new

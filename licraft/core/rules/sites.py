@@ -46,6 +46,7 @@ from licraft.core.sites import (
     Site,
     SiteLease,
     SiteLimits,
+    resolve_limits,
     site_lease_id,
 )
 from licraft.core.state import PoolState
@@ -225,6 +226,8 @@ def renew_site(state: PoolState, command: RenewSite, events: list[Event]) -> Com
         site.past_instances = (*site.past_instances, site.instance)[-_MAX_PAST_INSTANCES:]
     site.instance, site.serial, site.has_new_seats = command.instance, command.serial, False
     site.contact_at_s, site.renew_s = state.median_wall_clock_s, command.renew_s
+    default_s = resolve_limits(site.limits, "").lease_s
+    site.shortest_lease_s = min((row.length_s for row in command.seats), default=default_s)
     _replace_leases(state, command.site, changes, events)
     # The backup's instance may have leased more, and cannot report that anymore.
     if site.restored_limits is not None and is_same_instance and not command.base:

@@ -23,7 +23,12 @@ _FRESH_PER_SEARCH_S = 20
 """A result is reused for this many times as long as the search took, so that a slow peer or a
 large ledger delays few denials.
 """
-_HOW_HELD = {HoldPurpose.OFFLINE: " offline", HoldPurpose.BOOKING: " in a booking"}
+_LEASED = " on lease"
+_HOW_HELD = {
+    HoldPurpose.OFFLINE: " offline",
+    HoldPurpose.BOOKING: " in a booking",
+    HoldPurpose.SITE: _LEASED,
+}
 
 
 @dataclass(slots=True)
@@ -33,7 +38,7 @@ class _Search:
 
 
 class LargestHolders:
-    """A cache of the largest checkout, offline checkout or booking of each feature in the pool."""
+    """A cache of the largest checkout, offline checkout, booking or lease of each feature."""
 
     def __init__(self, context: ServerContext, ledgers: LedgerSync) -> None:
         self._context = context
@@ -75,6 +80,8 @@ class LargestHolders:
 
     def _describe_holder(self, held: ReportedCheckout, how: str) -> str:
         who = held.client.user or held.client.host or "somebody"
+        if how == _LEASED:
+            return f"{who} has {held.count}{how}"
         product = f" for {held.product.feature}" if held.product else ""
         since, now = map(format_timestamp, (held.granted_at_s, self._context.clock.wall()))
         day = "" if since[:10] == now[:10] else f"{since[:10]} "

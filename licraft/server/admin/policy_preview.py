@@ -53,7 +53,8 @@ class PolicyPreviewer:
             now = datetime.fromtimestamp(self._context.clock.wall(), UTC)
             state = self._context.state
             prices = current_prices(state.license, state.pool, state.pool_day, state.pool_key)
-            seats = add_product_seats({view.feature: view.entitled for view in features}, prices)
+            licensed = {view.feature: view.leasable or view.entitled for view in features}
+            seats = add_product_seats(licensed, prices)
             found = await asyncio.to_thread(
                 preview_policy,
                 policy,

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import CodeStatus, license_code_statuses
 from licraft.core.seat_distribution import MAX_SEATS
+from licraft.core.site_seats import SeatsAtSite, list_site_seats
 from licraft.core.sites import SiteLimits, resolve_limits
 from licraft.core.state import PoolState
 from licraft.policies.site_rules import list_restricting_rules
@@ -27,12 +28,7 @@ from licraft.server.context import ServerContext
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.seats.grants import GrantManager
 from licraft.server.sites.catalog import find_refused_features
-from licraft.server.sites.status import (
-    SeatsAtSite,
-    find_parent_state,
-    find_site_state,
-    list_site_seats,
-)
+from licraft.server.sites.status import find_parent_state, find_site_state
 from licraft.util.clock import format_timestamp
 from licraft.util.memoization import memoize_by
 

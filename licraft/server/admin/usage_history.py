@@ -125,16 +125,16 @@ class UsageHistory:
         is_long = self._count % STEPS_PER_LONG_STEP == 0
         short: _SamplesByFeature = {}
         long: _SamplesByFeature = {}
-        advice = AdviceCollector(STEP_S * STEPS_PER_LONG_STEP)
+        advice = AdviceCollector(STEP_S * STEPS_PER_LONG_STEP, is_site=state.uplink is not None)
         shortages, counted = list(self._shortages), set[str]()
         if is_long:
             self._shortages.append(set())
             counted = {code.price.paid_with for code in state.license.codes if code.price}
         for number, seats in enumerate(features, 1):
-            name = seats.feature
-            offline = seats.commuters - self._kept.idle_booked_seats(name)
+            name, sites = seats.feature, self._kept.seats_at_sites()
+            offline = seats.commuters - self._kept.idle_booked_seats(name) - sites.leased[name]
             step = [
-                used[name] + offline,
+                used[name] + offline + sites.in_use[name],
                 0 if seats.is_unlimited else seats.shown_in_service,
                 self._count_seats_waited_for(seats),
                 denied[name],

@@ -276,7 +276,6 @@ class PoolViews:
         used = sum(view.in_use for view in servers.values())
         products = self.products.list_products(seats.feature)
         deployed = seats.free + seats.commuters + sum(view.allocated for view in servers.values())
-        over = max(0, deployed - seats.desired_seats_in_service)
         sites = self._kept.seats_at_sites() if state.sites else None
         return FeatureView(
             feature=seats.feature,
@@ -301,7 +300,7 @@ class PoolViews:
                 cap=limits.cap,
             ),
             servers=servers,
-            over=over,
+            over=self._leased.count_lasting_excess(seats),
             to_give=sum(view.to_give for view in servers.values()),
             missing=sum(
                 max(0, (view.target or 0) - view.allocated + view.retiring)
@@ -314,7 +313,9 @@ class PoolViews:
             booked=self._kept.idle_booked_seats(seats.feature),
             reserved=sum(self._kept.idle_reserved_seats(seats, used).values()),
             overdraft=seats.overdraft,
-            overdrawn=seats.overdraft_in_use(used),
+            overdrawn=seats.overdraft_in_use(
+                used - sites.count_idle(seats.feature) if sites else used
+            ),
             pool_waiting=sum(by_reason.values()) if has_complete_wait_counts(state) else None,
             waiting_for=cast(WaitingFor, by_reason),
             wanted=wanted_seats(counts),
@@ -327,6 +328,7 @@ class PoolViews:
             withheld=seats.shown_withheld if sites else UNSET,
             leasable=self._leased.most_seats(seats.feature) if state.uplink else UNSET,
             obtainable=self._leased.count_obtainable(seats.feature) if state.uplink else UNSET,
+            lease_ended=self._has_lease_ended(seats) or UNSET,
             leveled=seats.leveled if products else UNSET,
             products=products or UNSET,
             prices=self.products.list_prices(seats.feature) or UNSET,
@@ -387,8 +389,8 @@ class PoolViews:
             return "the site's lease has ended, and its parent pool has not renewed it"
         if seats.is_ending_unlimited:
             return UNCOUNTED_HAS_ENDED
-        if seats.excess_seats:
-            return f"over by {seats.excess_seats}: the excess is retired as seats are checked in"
+        if excess := self._leased.count_lasting_excess(seats):
+            return f"over by {excess}: the excess is retired as seats are checked in"
         soon = self._keeper.expiry.upcoming_expiry(seats.feature)
         if soon is None:
             return None

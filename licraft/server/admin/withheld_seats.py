@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.pool_held_seats import HoldPurpose, count_idle_held_seats
 from licraft.core.quota import share_counter
+from licraft.core.site_seats import sum_site_seats
 from licraft.schema.policies import RuleList, RuleView
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.server.sites.status import sum_site_seats
 from licraft.util.memoization import memoize_by
 
 MAX_RULES_LISTED = 100

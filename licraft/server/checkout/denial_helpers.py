@@ -6,12 +6,20 @@ from typing import Any
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import CheckoutRequest
-from licraft.schema.problems import NAMED_USERS, PRODUCT_CAP, SEATS_MOVING, SITE_LEASE, Problem
+from licraft.schema.problems import (
+    NAMED_USERS,
+    PRODUCT_CAP,
+    SEATS_MOVING,
+    SEATS_WITHHELD,
+    SITE_LEASE,
+    Problem,
+)
 
 _REMEDY_BY_CAUSE: dict[str | None, str] = {
     PRODUCT_CAP: "a price code that allows more seats of the product, or waiting for one",
     SITE_LEASE: "contact with the parent pool, or a checkout there",
     SEATS_MOVING: "trying again when all servers respond",
+    SEATS_WITHHELD: "contact with all sites, or writing off the lost ones (`licraft site list`)",
     NAMED_USERS: "a place among the named users (`licraft named-users`)",
 }
 
@@ -24,19 +32,8 @@ def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
     if problem.cause in _REMEDY_BY_CAUSE:
         return _REMEDY_BY_CAUSE[problem.cause]
     match problem.code:
-        case DenialCode.NO_SEATS if problem.entitled is not None:  # Only a site sets this.
-            return "more seats in the parent pool, or a higher floor or cap for this site"
         case DenialCode.NO_SEATS:
-            unused = max(0, (problem.deployed or 0) - (problem.in_use or 0))
-            if request.count > (problem.deployed or 0):
-                return f"a license for {request.count} seats: the pool has {problem.deployed or 0}"
-            if request.count <= unused:
-                return "looser borrowing limits: seats are free on other servers"
-            lacking = request.count - unused
-            if request.wait:
-                return "1 more seat" if lacking == 1 else f"{lacking} more seats"
-            one = "1 more seat, or waiting for it"
-            return one if lacking == 1 else f"{lacking} more seats, or waiting for them"
+            return _suggest_more_seats(request, problem)
         case DenialCode.NOT_LICENSED if request.version:
             return f"a license code for version {request.version}, or a new one"
         case DenialCode.NOT_LICENSED:
@@ -58,6 +55,21 @@ def suggest_remedy(request: CheckoutRequest, problem: Problem) -> str:
             return "a healthy server: this one could not grant seats"
         case _:
             return ""
+
+
+def _suggest_more_seats(request: CheckoutRequest, problem: Problem) -> str:
+    if problem.entitled is not None:  # Only a site sets this.
+        return "more seats in the parent pool, or a higher floor or cap for this site"
+    unused = max(0, (problem.deployed or 0) - (problem.in_use or 0))
+    if request.count > (problem.deployed or 0):
+        return f"a license for {request.count} seats: the pool has {problem.deployed or 0}"
+    if request.count <= unused:
+        return "looser borrowing limits: seats are free on other servers"
+    lacking = request.count - unused
+    if request.wait:
+        return "1 more seat" if lacking == 1 else f"{lacking} more seats"
+    one = "1 more seat, or waiting for it"
+    return one if lacking == 1 else f"{lacking} more seats, or waiting for them"
 
 
 def build_feature_denial(

@@ -23,7 +23,7 @@ from licraft.core.server_priority_list import priority_list, priority_list_versi
 from licraft.core.state import PoolState
 from licraft.replication.engine import EngineStatus
 from licraft.schema.checkouts import Authorization, FeatureCount, HeartbeatAnswer, HeartbeatResult
-from licraft.schema.problems import SEATS_MOVING, Problem
+from licraft.schema.problems import SEATS_MOVING, SEATS_WITHHELD, Problem
 from licraft.schema.servers import ServerEntry, ServerList
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.consensus.server_lease import ServerLease
@@ -216,13 +216,18 @@ class ResponseBuilder:
             away = seats.commuters - seats.leveled
             where = "offline, booked or at sites" if away and self._lease.state.sites else ""
             detail += f", {away} {where or 'offline or booked'}" if away else ""
+            cause = None
             if self.site is not None:
                 bound = bound or self.site.explain_shortage(seats.feature, count)
+            elif seats.withheld and seats.shown_withheld:
+                bound += f"; {seats.shown_withheld} more are withheld for sites after a restore"
+                cause = SEATS_WITHHELD
             return build_feature_denial(
                 409,
                 code,
                 seats.feature,
                 detail + bound,
+                cause=cause,
                 in_use=in_use,
                 deployed=seats.deployed,
                 entitled=None if self.site is None else self.site.most_seats(seats.feature),

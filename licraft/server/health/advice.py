@@ -40,6 +40,10 @@ _FULL = _AdviceTopic(
     "all seats were in use for a long time: {}; run `licraft report usage` to see how many seats "
     "to buy",
 )
+_FULL_AT_SITE = _FULL._replace(
+    text="all leased seats were in use for a long time: {}; at the parent pool, raise this site's "
+    "cap or floor, or run `licraft report usage` to see how many seats to buy"
+)
 _RISING = _AdviceTopic(
     "denials_rising",
     "denials",
@@ -59,16 +63,17 @@ _OFFLINE = _AdviceTopic(
     "seats are checked out offline during a shortage: {}; run `licraft offline list "
     "--all-machines` to see which machines have them",
 )
-_TOPICS = (_FULL, _RISING, _OVERDRAFT, _OFFLINE)
 
 
 class AdviceCollector:
     """Analyzes the usage of features one at a time, and merges the findings by topic."""
 
-    def __init__(self, step_s: int) -> None:
+    def __init__(self, step_s: int, *, is_site: bool = False) -> None:
         """Create a collector for usage histories that end now, sampled every `step_s` seconds."""
         self._step_s = step_s
-        self._found: dict[_AdviceTopic, dict[str, Value]] = {topic: {} for topic in _TOPICS}
+        self._full = _FULL_AT_SITE if is_site else _FULL
+        topics = self._full, _RISING, _OVERDRAFT, _OFFLINE
+        self._found: dict[_AdviceTopic, dict[str, Value]] = {topic: {} for topic in topics}
 
     def analyze_feature(
         self,
@@ -95,7 +100,7 @@ class AdviceCollector:
                 for (used, there, waited, _), was_denied in zip(steps, unit_shortages, strict=True)
             )
         if (short_s := short * self._step_s) >= _FULL_S:
-            self._found[_FULL][feature] = format_duration(short_s)
+            self._found[self._full][feature] = format_duration(short_s)
         hour = 3600 // self._step_s
         ends = range(len(day.denied), 0, -hour)
         last, *before = (sum(day.denied[max(0, end - hour) : end]) for end in ends)

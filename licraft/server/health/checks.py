@@ -23,7 +23,9 @@ from licraft.server.health.gossip import HealthGossip, HealthReport
 from licraft.server.health.ldap_alerts import ldap_alerts
 from licraft.server.health.notifier import Notifier
 from licraft.server.health.server_alerts import ServerAlerts
+from licraft.server.health.site_alerts import ParentAlerts, site_alerts
 from licraft.server.license.expiry import format_truncated_list
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.usage.usage_log import UsageLog
@@ -53,6 +55,7 @@ class HealthChecks:
         events: EventStream,
         advice: Callable[[], list[Concern]],
         deadlocks: Callable[[], list[Concern]],
+        leased: LeasedSeats,
     ) -> None:
         self._context = context
         self._keeper = keeper
@@ -63,6 +66,8 @@ class HealthChecks:
         self._usage_log = usage_log
         self._advice = advice
         self._deadlocks = deadlocks
+        self._leased = leased
+        self._parent = ParentAlerts(context, leased)
         self.gossip = HealthGossip(context, self.build_local_report)
         self._servers = ServerAlerts(context, lease, self.gossip)
         self.describe_local_state = self._servers.describe_local_state
@@ -72,7 +77,7 @@ class HealthChecks:
         self._certificates: dict[str, float] = {}
         self._files: Sequence[Concern] = []
         self._tokens: list[str] = []
-        self._sources: list[Callable[[], Iterable[Concern]]] = []
+        self._sources: list[Callable[[], Iterable[Concern]]] = [self._parent.local_alerts]
 
     def add_alert_source(self, source: Callable[[], Iterable[Concern]]) -> None:
         """Register a function that returns current alerts about this server. They are gossiped to
@@ -102,6 +107,7 @@ class HealthChecks:
             *self._servers.all_alerts(),
             *self._configuration_alerts(),
             *self._clock_alerts(),
+            *self._parent.pool_alerts(),
             *self._license_alerts(),
             *self._deadlocks(),
             *self._token_mismatch_alerts(),
@@ -157,8 +163,10 @@ class HealthChecks:
             state, self._keeper.expiry.invalid_products
         )
         yield from self._keeper.expiry.alerts()
-        yield from license_alerts.unverifiable_seat_alerts(self._prover)
-        yield from license_alerts.excess_seat_alerts(state)
+        if state.uplink is None:  # At a site, these would depend on what happens to be leased.
+            yield from license_alerts.unverifiable_seat_alerts(self._prover)
+        yield from license_alerts.excess_seat_alerts(state, self._leased.count_lasting_excess)
+        yield from site_alerts(state)
         yield from license_alerts.offline_write_off_alerts(state)
         yield from license_alerts.policy_alerts(self._rules)
         yield from license_alerts.overbooked_reservation_alerts(self._rules, state)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from licraft.alerts.alerts import make_alert, multi_feature_alert_params
 from licraft.core.allocation_table import FeatureSeats
@@ -21,7 +21,7 @@ def invalid_license_alerts(state: PoolState, products: Iterable[FeatureSeats]) -
 
     `products` are the features that have only price codes, none of which is valid.
     """
-    if state.is_formed and not state.license.sequence:
+    if state.is_formed and not state.license.sequence and state.uplink is None:
         text = "no license is installed: run `licraft license install FILE`"
         yield make_alert(
             "no_license", f"{text}, or restore a backup with `licraft pool restore FILE`"
@@ -85,14 +85,16 @@ def unverifiable_seat_alerts(prover: ProofSigner) -> Iterator[Concern]:
             yield make_alert("several_vendor_keys", text, feature, keys=keys)
 
 
-def excess_seat_alerts(state: PoolState) -> Iterator[Concern]:
+def excess_seat_alerts(
+    state: PoolState, count_excess: Callable[[FeatureSeats], int]
+) -> Iterator[Concern]:
     """Yield an alert for features with too many seats in service.
 
     The excess may be in the pool as a whole or on a single server.
     """
     # What is left of an uncounted license is unused, and the feature's warning explains it.
     table = [seats for seats in state.table.features.values() if not seats.has_unlimited_seats]
-    rows = [(seats.feature, "", seats.excess_seats) for seats in table if seats.excess_seats]
+    rows = [(seats.feature, "", count) for seats in table if (count := count_excess(seats))]
     rows += [(seats.feature, *excess) for seats in table for excess in seats.retiring.items()]
     if rows:
         items = [f"{count} of {name}{at and f' at {at}'}" for name, at, count in rows]
@@ -147,13 +149,15 @@ def policy_alerts(rules: PolicyEvaluator) -> Iterator[Concern]:
 
 def overbooked_reservation_alerts(rules: PolicyEvaluator, state: PoolState) -> Iterator[Concern]:
     """Yield an alert if the policy reserves more seats of a feature than currently exist."""
+    if state.uplink is not None:
+        return  # The parent compares the policy with the license.
     rows = []
     for feature, count in rules.reserved_seats_by_feature().items():
         seats = state.table.features.get(feature)
         if (
             seats
             and seats.status is CodeStatus.VALID
-            and count > seats.deployed - seats.excess_seats
+            and count > seats.deployed + seats.shown_withheld - seats.excess_seats
         ):
             rows.append((feature, count, seats.deployed - seats.excess_seats))
     if rows:

@@ -80,6 +80,11 @@ class ExpiryMonitor:
         today, codes = state.pool_day, state.license.codes
         schedules = price_schedules(*which)
         self._expiring_prices = find_expiring_prices(schedules, today)
+        if state.uplink is not None:  # A site does not get the codes that start later.
+            for name, day in state.uplink.catalog.renewed.items():
+                for found in (self._expiring, self._expiring_prices):
+                    if name in found and str(found[name].day) != day:
+                        del found[name]
         self._products = group_products({name: plan[0][1] for name, plan in schedules.items()})
         self.invalid_products = find_invalid_products(*which)
         later = {code.feature for code in codes if code.starts and code.starts > today}
@@ -91,10 +96,10 @@ class ExpiryMonitor:
         soon = {(e.feature, e.day, e.notice): e for e in self._list_upcoming()}
         gone = {(feature, day, _EXPIRED): feature for feature, day in self._expired.items()}
         logged, self._logged = self._logged, soon.keys() | gone.keys()
-        for found in self._expiring_alerts(soon[key] for key in soon.keys() - logged):
-            log.warning("%s", found.text)
-        for found in self._expired_alerts({gone[key]: key[1] for key in gone.keys() - logged}):
-            log.error("%s", found.text)
+        for alert in self._expiring_alerts(soon[key] for key in soon.keys() - logged):
+            log.warning("%s", alert.text)
+        for alert in self._expired_alerts({gone[key]: key[1] for key in gone.keys() - logged}):
+            log.error("%s", alert.text)
 
     def upcoming_expiry(self, feature: str) -> UpcomingExpiry | None:
         """Return the feature's seats that expire within 30 days, or None."""
@@ -110,6 +115,9 @@ class ExpiryMonitor:
         Installed license codes that start later, such as renewals, are taken into account.
         """
         feature, state = seats.feature, self.state
+        if state.uplink is not None and feature in state.uplink.catalog.renewed:
+            day = state.uplink.catalog.renewed[feature]
+            return date.fromisoformat(day) if day else None
         if (
             feature not in self._codes_of_renewed_features
             or not seats.expires
@@ -166,6 +174,9 @@ class ExpiryMonitor:
         return _insert_lost_results(response, lost)
 
     def _list_upcoming(self) -> list[UpcomingExpiry]:
+        """Return the expiries to warn about. A site leaves that to its parent, which can renew."""
+        if self.state.uplink is not None:
+            return []
         return [*self._expiring_prices.values(), *self._expiring.values()]
 
     def _describe_affected_products(self, features: list[str]) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import LicenseCode
 from licraft.core.license_terms import terms_of_code
@@ -87,6 +88,18 @@ class LeasedSeats:
             return 0
         left = sum(each.licensed for each in found.classes) - uplink.taken.get(feature, 0)
         return max(0, min(found.most, left) - seats.entitled)
+
+    def count_lasting_excess(self, seats: FeatureSeats) -> int:
+        """Return the excess seats that are worth reporting. This works in any pool.
+
+        Spare seats that a site is returning are an excess for a moment, but not a problem.
+        """
+        excess, uplink = seats.excess_seats, self._context.state.uplink
+        if not excess or uplink is None:
+            return excess
+        lease = uplink.leases.get(seats.feature)
+        allowed = min(sum(lease.kept.values()) if lease else 0, self.most_seats(seats.feature))
+        return max(0, min(excess, seats.deployed - allowed))
 
     def seconds_left(self, feature: str) -> float | None:
         """Return for how long a feature's seats may be used, or 0 if their lease has ended.

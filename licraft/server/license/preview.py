@@ -21,6 +21,7 @@ from licraft.core.price_schedules import (
     prices_on_date,
     total_cap,
 )
+from licraft.core.site_seats import sum_site_seats
 from licraft.core.state import PoolState
 from licraft.errors import TextError
 from licraft.licensing.codes import LIMITS_SINCE
@@ -89,7 +90,8 @@ def preview_license_change(
 
 def seats_in_use(state: PoolState) -> Counter[str]:
     """Return the seats in use by feature, as last reported, including offline and booked seats."""
-    found = count_idle_held_seats(state.kept)
+    sites = sum_site_seats(state)
+    found = count_idle_held_seats(state.kept) - sites.leased + sites.in_use
     for server in state.servers.values():
         found.update(server.in_use)
     return found

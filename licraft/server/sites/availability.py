@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Container
 from dataclasses import dataclass
 
+from licraft.core.site_seats import list_site_seats
 from licraft.core.sites import Site, resolve_limits
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import CheckoutRequest
@@ -19,7 +20,7 @@ from licraft.server.license.code_selection import CodeSelector, filter_for_reque
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.sites.catalog import ParentCatalog
 from licraft.server.sites.gathering import SeatGatherer
-from licraft.server.sites.status import SiteState, find_site_state, list_site_seats
+from licraft.server.sites.status import SiteState, find_site_state
 
 _FRESH_S = 2.0
 """How long one count serves the answers to all sites, because it looks at every lease."""

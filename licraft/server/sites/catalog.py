@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date
 
 import msgspec
 
 from licraft.core.license import CodeStatus, LicenseCode, add_code_seats, license_code_statuses
-from licraft.core.license_expiry import licensed_until
+from licraft.core.license_expiry import (
+    group_codes_by_feature,
+    last_day_with_current_seats,
+    licensed_until,
+)
 from licraft.core.license_terms import terms_of_code
+from licraft.core.price_schedules import find_expiring_prices, price_schedules
 from licraft.core.sites import SeatClass, Site
 from licraft.core.state import PoolState
 from licraft.licensing.codes import vendor_of
@@ -123,6 +128,7 @@ def build_catalog(state: PoolState, keys: Sequence[VendorPublicKey]) -> ParentCa
         state.policy.number,
         state.policy.text,
         {name: group.members for name, group in state.ldap.groups.items()},
+        _find_renewals(state, features),
     )
     text = msgspec.json.encode(shared).decode()
     names = tuple(sorted({*features, *(code.feature for code in prices)}))
@@ -161,6 +167,20 @@ def _find_last_days(state: PoolState, features: dict[str, OfferedFeature]) -> No
         if all(each.code.expires for each in feature.classes.values()):
             own = replace(state.license, codes=tuple(by_feature[name]))
             feature.last_day = licensed_until(own, name, 1, *which)
+
+
+def _find_renewals(state: PoolState, features: Container[str]) -> dict[str, date | None]:
+    """Return the last day without a loss for everything that has a code which starts later."""
+    today, which = state.pool_day, (state.pool, state.pool_day, state.pool_key)
+    later = {code.feature for code in state.license.codes if code.starts and code.starts > today}
+    file = replace(state.license, codes=tuple(c for c in state.license.codes if c.feature in later))
+    prices = find_expiring_prices(price_schedules(file, *which), today)
+    found = {name: prices[name].day if name in prices else None for name in sorted(later)}
+    for name, codes in group_codes_by_feature(file).items():
+        if name in features:
+            own = replace(file, codes=codes)
+            found[name] = last_day_with_current_seats(own, *which, state.version)
+    return found
 
 
 def _digest(text: str) -> str:

@@ -287,8 +287,9 @@ def _convert_catalog(
         if is_capped or not code.is_uncounted:
             local = replace(local, count=0, is_uncounted=False)
         codes.append(replace(local, threshold=each.threshold))
+    renewed = {name: str(day or "") for name, day in shared.renewed.items()}
     catalog = Catalog(
-        update.digest, tuple(entries), tuple(shared.vendor_keys), update.limits, refused
+        update.digest, tuple(entries), tuple(shared.vendor_keys), update.limits, refused, renewed
     )
     return NewCatalog(catalog, tuple(codes))
 

@@ -7,6 +7,7 @@ a site and its parent are upgraded at different times. Seats are listed by `Seat
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from datetime import date
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -93,6 +94,7 @@ class SharedCatalog(Struct):
     policy_number: int
     policy: str
     groups: dict[str, str]
+    renewed: dict[str, date | None] = {}
 
 
 class CatalogUpdate(Struct):

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from dataclasses import dataclass, field
 from enum import StrEnum
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.site_seats import list_site_seats
 from licraft.core.sites import Site, renewal_interval_s, resolve_limits
 from licraft.core.state import PoolState
+from licraft.core.uplink import Uplink
 from licraft.server.license.leased_seats import LeasedSeats
 
 _LATE_S = 5.0
@@ -46,52 +46,6 @@ _REFUSALS: dict[str, ParentState] = {
 }
 
 
-@dataclass(slots=True)
-class SeatsAtSite:
-    """The seats of one feature that the parent keeps for a site. `until_s` is a wall-clock time."""
-
-    leased: int = 0
-    in_use: int = 0
-    until_s: int = 0
-    length_s: int = 0
-
-
-@dataclass(slots=True)
-class SiteTotals:
-    """The seats of all sites together, by feature."""
-
-    leased: Counter[str] = field(default_factory=Counter)
-    in_use: Counter[str] = field(default_factory=Counter)
-
-
-def sum_site_seats(state: PoolState) -> SiteTotals:
-    """Count the seats that are leased to sites, and those that the sites reported in use."""
-    totals = SiteTotals()
-    for site in state.sites.values():
-        for id, lease in site.leases.items():
-            if (kept := state.kept.get(id)) is not None:
-                totals.leased[kept.feature] += kept.count
-                if lease.instance == site.instance:
-                    totals.in_use[kept.feature] += min(lease.in_use, kept.count)
-    return totals
-
-
-def list_site_seats(
-    state: PoolState, site: Site, *, earlier: bool = False
-) -> dict[str, SeatsAtSite]:
-    """Return a site's seats by feature, or with `earlier` those of the pools that it replaced."""
-    found: dict[str, SeatsAtSite] = {}
-    for id, lease in site.leases.items():
-        kept = state.kept.get(id)
-        if kept is not None and (lease.instance in site.past_instances) == earlier:
-            seats = found.setdefault(kept.feature, SeatsAtSite())
-            seats.leased += kept.count
-            seats.in_use += min(lease.in_use, kept.count)
-            seats.until_s = max(seats.until_s, kept.until_s)
-            seats.length_s = max(seats.length_s, lease.length_s)
-    return found
-
-
 def find_site_state(state: PoolState, site: Site, now_s: int) -> SiteState:
     """Return the state of one of this pool's sites. `now_s` is `state.median_wall_clock_s`."""
     if not site.credential:
@@ -100,13 +54,28 @@ def find_site_state(state: PoolState, site: Site, now_s: int) -> SiteState:
         return SiteState.UNREPORTED
     if not site.instance:
         return SiteState.NOT_JOINED
-    # Both times are from the servers' own lease renewals, so they may be that much too early.
-    silent_s = now_s - site.contact_at_s
-    if not _is_overdue(silent_s - state.lease_s / 2, site.renew_s):
+    if has_contact(state, site, now_s):
         return SiteState.CONNECTED
     ends = [seats.until_s for seats in list_site_seats(state, site).values()]
     end_s = max(ends, default=site.contact_at_s + resolve_limits(site.limits, "").lease_s)
     return SiteState.LEASE_ENDED if now_s >= end_s else SiteState.NO_CONTACT
+
+
+def has_contact(state: PoolState, site: Site, now_s: int) -> bool:
+    """Return whether a site is renewing its lease."""
+    # The servers report their wall clocks with their own renewals, so both times lag a little.
+    silent_s = now_s - site.contact_at_s - state.lease_s / 2
+    return bool(site.credential and site.serial) and not _is_overdue(silent_s, site.renew_s)
+
+
+def has_lost_contact(state: PoolState, site: Site, now_s: int) -> bool:
+    """Return whether a site has stopped renewing its lease, although it is allowed to."""
+    return bool(site.credential and site.serial) and not has_contact(state, site, now_s)
+
+
+def list_lease_lengths(uplink: Uplink) -> list[int]:
+    """Return the lengths of a site's leases, or the default length if it has no seats."""
+    return [each.length_s for each in uplink.leases.values() if each.kept] or [uplink.length_s]
 
 
 def find_parent_state(leased: LeasedSeats) -> ParentState:
@@ -118,7 +87,7 @@ def find_parent_state(leased: LeasedSeats) -> ParentState:
         return ParentState.JOINING
     if age_s is None:
         return ParentState.CLOCK_UNKNOWN
-    lengths = [each.length_s for each in uplink.leases.values() if each.kept] or [uplink.length_s]
+    lengths = list_lease_lengths(uplink)
     # Right after a renewal, a follower still has the age of the lease before it.
     if age_s >= max(lengths) and (uplink.error or leased.clock.is_up_to_date):
         return ParentState.LEASE_ENDED
