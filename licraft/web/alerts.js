@@ -11,7 +11,7 @@ import { pool } from "./state.js";
 
 const link = (text, to) => html`<a href=${viewUrl(to)}>${text}</a>`;
 const serverLink = ({ about }) => about && link(`Open ${about}`, { page: "servers", of: about });
-const usageLink = () => canAudit() && link("See how many to buy", { page: "use" });
+const usageLink = () => canAudit() && !pool.value.site && link("See how many to buy", { page: "use" });
 
 /** For each alert topic: its label, and a function that returns the link or button for an alert. */
 export const TOPICS = new Map([
@@ -23,6 +23,7 @@ export const TOPICS = new Map([
   ["licenses", ["License expiring or invalid", licenseAction]],
   ["seats", ["More seats in use than licensed", seatsLink]],
   ["policy", ["Policy problem", policyLink]],
+  ["sites", ["Site or parent pool out of contact", sitesLink]],
   ["full", ["Advice: feature often full", () => usageLink() || link("Show full features", { show: "full" })]],
   ["denials", ["Advice: denials rising", () => link("Show denials", { show: "denied", sort: "denied" })]],
   ["overdraft", ["Advice: overdraft in use", () => usageLink() || link("Show features", { sort: "used" })]],
@@ -41,13 +42,18 @@ function notificationsLink() {
 
 function licenseAction({ code }) {
   if (code === "restore_pending") return null;
-  if (canChange()) return html`<button onClick=${openLicenseDialog}>Install license</button>`;
+  if (canChange() && !pool.value.site) return html`<button onClick=${openLicenseDialog}>Install license</button>`;
   return link("Show features", { sort: "ends" });
 }
 
 function seatsLink({ about }) {
   if (about) return link(`Open ${about}`, { feature: about });
   return canAudit() && link("Open the audit log", { page: "log" });
+}
+
+function sitesLink({ about }) {
+  if (pool.value.site) return link("Show the connection", { page: "sites" });
+  return link(about ? `Open ${about}` : "Show sites", { page: "sites", of: about });
 }
 
 function policyLink({ params }) {

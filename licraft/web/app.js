@@ -18,6 +18,7 @@ import { currentSearch } from "./search.js";
 import { ServerView } from "./servers.js";
 import { Settings } from "./settings.js";
 import { openSignInDialog, SignIn } from "./signin.js";
+import { SitesView } from "./sites.js";
 import { pool, staleSince, startPolling, unreachableSince } from "./state.js";
 import { StatusSummary } from "./status-summary.js";
 import { streamEvents } from "./stream.js";
@@ -41,6 +42,7 @@ const VIEWS = new Map([
   ["holders", [HoldersView, () => true]],
   ["use", [UsageView, () => true]],
   ["policy", [PolicyView, canSeeLicenseAndPolicy]],
+  ["sites", [SitesView, canSeeLicenseAndPolicy]],
   ["servers", [ServerView, () => true]],
   ["log", [AuditLogView, canAudit]],
   ["settings", [Settings, canAudit]],

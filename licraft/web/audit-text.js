@@ -50,6 +50,12 @@ const ACTIONS = {
     (number < 0 ? `retired ${formatSeats(number, feature)}` : `put ${formatSeats(number, feature)} into service`) +
       (server ? ` on ${server}` : ""),
   set_borrowing: ({ feature }) => feature && `set the borrowing limits for ${feature}`,
+  add_site: ({ site }) => site && `added the site ${site}`,
+  set_site_limits: ({ site }) => site && `changed the limits of the site ${site}`,
+  revoke_site: ({ site }) => site && `revoked the credential of the site ${site}`,
+  write_off_site: ({ site, earlier }) => site && `wrote off ${earlier ? "the earlier pool of " : ""}the site ${site}`,
+  remove_site: ({ site }) => site && `removed the site ${site}`,
+  join_parent: ({ site, parent }) => parent && `joined the parent pool ${parent} as the site ${site}`,
   set_clock: () => "set the pool's clock back",
   restore_pool: ({ pool }) => pool && `restored a backup of the pool ${pool}`,
 };

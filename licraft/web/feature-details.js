@@ -19,7 +19,7 @@ import { describeCode, isAbout } from "./products.js";
 import { FeatureQueue } from "./queue.js";
 import { ReleaseRequests, useReleaseRequests } from "./release-requests.js";
 import { updateView, view, viewUrl } from "./router.js";
-import { freeSeats, pool, rowOf } from "./state.js";
+import { capacity, freeSeats, pool, rowOf } from "./state.js";
 
 const HOUR_MS = 3_600_000;
 
@@ -43,6 +43,11 @@ export function FeatureDetails({ seats }) {
     <div class="side">
       <${Bookings} resource=${useBookings()} test=${own} />
       <${OfflineSeats} resource=${useOffline()} test=${own} />
+      ${
+        seats.at_sites > 0 &&
+        canSeeLicenseAndPolicy() &&
+        html`<p class="small"><a href=${viewUrl({ page: "sites" })}>Sites use ${seats.in_use_at_sites} of ${seats.at_sites} leased seats</a></p>`
+      }
       <${HistoryChart} name=${name} />
       ${canAudit() && html`<p class="small"><a href=${viewUrl({ page: "use", of: name })}>Usage in the last 30 days</a></p>`}
       <${Distribution} seats=${seats} />
@@ -55,7 +60,7 @@ export function FeatureDetails({ seats }) {
 /** The holders of `name`, which is the feature itself or a product that it pays for. */
 function FeatureHolders({ seats, name }) {
   const search = (canSeeNames() && view.value.feature === name && view.value.user) || "";
-  const nobody = freeSeats(seats) === seats.deployed ? "No holders: all seats are free." : "No online checkouts.";
+  const nobody = freeSeats(seats) === capacity(seats) ? "No holders: all seats are free." : `No online checkouts${seats.at_sites ? " in this pool" : ""}.`;
   return html`<div class="holders">
     <div class="title">
       ${
@@ -96,8 +101,8 @@ function FeatureLicense({ name }) {
   });
   const codes = resource.result?.codes.filter((code) => code.feature === name || code.paid_with === name) ?? [];
   return html`<h3>
-      License
-      ${canChange() && html`<button onClick=${openLicenseDialog}>Renew or add</button>`}
+      ${pool.value.site ? `Leased from ${pool.value.parent}` : "License"}
+      ${canChange() && !pool.value.site && html`<button onClick=${openLicenseDialog}>Renew or add</button>`}
     </h3>
     <ul class="codes">
       ${codes.map(

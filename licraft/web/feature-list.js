@@ -11,7 +11,7 @@ import { formatPlaces } from "./named-users.js";
 import { updateView, view } from "./router.js";
 import { currentSearch } from "./search.js";
 import { SeatBar, Sparkline } from "./seat-bar.js";
-import { canGrant, feature, featuresLoaded, freeSeats, offlineSeats, rowOf, seatsShort, usedSeats } from "./state.js";
+import { canGrant, capacity, feature, featuresLoaded, freeSeats, offlineSeats, pool, rowOf, seatsShort, usedSeats } from "./state.js";
 import { countNonCompeting } from "./wait-reasons.js";
 
 const INITIAL_ROWS = 60;
@@ -72,7 +72,7 @@ export function FeatureList() {
   if (find && !show && !typed && !names.length) return null;
   const none = sortedFeatures.value.length
     ? "No features match this filter."
-    : "No features are licensed yet.";
+    : `No features are ${pool.value.site ? "available from the parent pool" : "licensed"} yet.`;
   const labels = Object.fromEntries([...FILTERS].map(([name, [label]]) => [name, label]));
   return html`<${Filters} all=${labels} typed=${typed}>
       <${UnresponsiveLink} />
@@ -115,7 +115,7 @@ function FeatureRow({ name, open }) {
   const seats = feature(name).value;
   const free = freeSeats(seats);
   // An uncounted feature has no number of free seats, so its use is shown instead.
-  const [figure, caption] = seats.uncounted ? [usedSeats(seats), "in use"] : [free, `free of ${formatNumber(seats.deployed)}`];
+  const [figure, caption] = seats.uncounted ? [usedSeats(seats), "in use"] : [free, `free of ${formatNumber(capacity(seats))}`];
   // A click that finishes a text selection does not toggle the row.
   const click = ({ currentTarget }) => {
     const selection = getSelection();
@@ -172,11 +172,15 @@ function StatusNotes({ seats }) {
       expiresSoon(seats) &&
       html`<li class=${days < 14 ? "bad" : "wait"}>expires ${formatExpiry(seats.expires)}</li>`
     }
-    ${seats.over > 0 && html`<li class="wait">${seats.over} over the license</li>`}
+    ${seats.lease_ended && html`<li class="bad">lease ended</li>`}
+    ${seats.withheld > 0 && html`<li class="wait">${seats.withheld} withheld for sites</li>`}
+    ${seats.over > 0 && html`<li class="wait">${seats.over} over the ${"leasable" in seats ? "lease" : "license"}</li>`}
     ${seats.overdrawn > 0 && html`<li class="wait">${seats.overdrawn} in overdraft</li>`}
     ${seats.named_users && html`<li class=${seats.named_users.assigned > seats.named_users.limit ? "wait" : "soft"}>${formatPlaces(seats.named_users)}</li>`}
     ${seats.reserved > 0 && html`<li class="soft">${seats.reserved} reserved</li>`}
     ${seats.booked > 0 && html`<li class="soft">${seats.booked} booked</li>`}
     ${offlineSeats(seats) > 0 && html`<li class="soft">${offlineSeats(seats)} offline</li>`}
+    ${seats.at_sites > 0 && html`<li class="soft">${seats.at_sites} at sites</li>`}
+    ${"leasable" in seats && !seats.uncounted && !seats.lease_ended && html`<li class="soft">${seats.deployed} leased</li>`}
   </ul>`;
 }

@@ -4,7 +4,7 @@ import { countDenials, deniedToday } from "./denials.js";
 import { computed, effect, signal } from "./library.js";
 import { view } from "./router.js";
 import { currentSearch } from "./search.js";
-import { features, featuresPayingFor, freeSeats, offlineSeats, productNames, seatsShort, usedSeats } from "./state.js";
+import { capacity, features, featuresPayingFor, freeSeats, hasNoneFree, offlineSeats, productNames, seatsShort, usedSeats } from "./state.js";
 
 const RESORT_INTERVAL_MS = 10_000;
 const SOON_DAYS = 60;
@@ -17,7 +17,7 @@ const denialsToday = (seats) => countDenials(deniedToday.value.get(seats.feature
 /** The label and predicate of each filter, keyed by its name in the URL. */
 export const FILTERS = new Map([
   ["", ["All", () => true]],
-  ["full", ["Full", (seats) => seats.deployed && !freeSeats(seats)]],
+  ["full", ["Full", hasNoneFree]],
   ["denied", ["Denied today", denialsToday]],
   ["ends", ["Expiring soon", (seats) => expiresSoon(seats) || seats.status === "expired"]],
   ["expired", ["Expired", (seats) => seats.status === "expired"]],
@@ -25,7 +25,7 @@ export const FILTERS = new Map([
   ["unused", ["Unused", (seats) => !usedSeats(seats)]],
 ]);
 
-const freeFraction = (seats) => (seats.deployed ? freeSeats(seats) / seats.deployed : 2);
+const freeFraction = (seats) => (capacity(seats) ? freeSeats(seats) / capacity(seats) : 2);
 const daysLeft = (seats) => seats.expires_in_days ?? Number.MAX_SAFE_INTEGER;
 
 /** The label and comparator of each sort order. Ties are sorted by name. */

@@ -18,6 +18,7 @@ import { formatTime } from "./format.js";
 import { html } from "./library.js";
 import { search, view, viewUrl } from "./router.js";
 import { openSignInDialog } from "./signin.js";
+import { sitesLabel } from "./sites.js";
 import { online, pool, staleSince, unreachableSince } from "./state.js";
 import { live, streamLimitReached } from "./stream.js";
 
@@ -30,6 +31,7 @@ export function Header() {
     ["holders", "Holders"],
     canAudit() && ["use", "Usage"],
     canSeeLicenseAndPolicy() && ["policy", "Policy"],
+    sitesLabel() && ["sites", sitesLabel()],
     canAudit() && ["servers", "Servers"],
     canAudit() && ["log", "Audit log"],
     canAudit() && ["settings", "Settings"],

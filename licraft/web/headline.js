@@ -5,9 +5,12 @@ import { originalServer } from "./failover.js";
 import { formatCount, formatList, formatNumber, formatTime } from "./format.js";
 import {
   canGrant,
+  capacity,
   features,
   featuresLoaded,
   freeSeats,
+  hasNoneFree,
+  idleAtSites,
   online,
   pool,
   seatsShort,
@@ -63,6 +66,8 @@ export function headline() {
   if (concerns.some(({ code }) => code === "restore_pending")) {
     return { bad: "A backup is being restored.", rest: "No seats are granted until the restore finishes." };
   }
+  const parent = parentHeadline();
+  if (parent) return parent;
   if (!license.sequence) {
     return { bad: "No license is installed.", rest: "All checkouts are denied." };
   }
@@ -75,6 +80,23 @@ export function headline() {
   if (seats.waited) return { bad: `${seats.bad} ${bad}`, rest: seats.rest };
   const granting = servers.filter((item) => isUp(item) && !item.witness);
   return { bad, rest: `The other ${granting.length} servers are still granting seats.` };
+}
+
+/** At a site, the headline for a problem with its parent pool or its lease, if there is one. */
+function parentHeadline() {
+  const { parent, license, concerns = [] } = pool.value;
+  if (!parent) return null;
+  const has = (code) => concerns.some((alert) => alert.code === code);
+  if (!license.sequence) return { bad: `Waiting for the parent pool ${parent}.`, rest: "No seats are granted until it answers." };
+  const ended = features.value.filter((seats) => seats.lease_ended);
+  if (ended.length) {
+    const which = ended.length < features.value.length ? ` of ${formatList(ended.map((seats) => seats.feature))}` : "";
+    return { bad: `The lease${which} has ended.`, rest: `Checkouts are denied until the parent pool ${parent} renews it.` };
+  }
+  if (has("lease_clock_unknown")) return { bad: "The age of the lease is unknown.", rest: `Checkouts may fail until the parent pool ${parent} answers.` };
+  const rest = "This site runs on its own until its lease ends.";
+  if (has("parent_refused")) return { bad: `The parent pool ${parent} refuses this site.`, rest };
+  return has("parent_no_contact") ? { bad: `No contact with the parent pool ${parent}.`, rest } : null;
 }
 
 /** The headline for the most serious problem among the features. */
@@ -94,12 +116,16 @@ function featureHeadline() {
   if (ended.length) {
     return { bad: statement(ended, "has no valid license", "have no valid license"), rest: "" };
   }
-  const full = named((seats) => seats.deployed && !freeSeats(seats) && !seats.reserved);
+  const withheld = named((seats) => seats.withheld && !freeSeats(seats));
+  if (withheld.length) return { bad: statement(withheld, "has no free seats", "have no free seats"), rest: "Seats are withheld until the sites report." };
+  const full = named((seats) => hasNoneFree(seats) && !seats.reserved && !idleAtSites(seats));
   const held = features.value.reduce((sum, item) => sum + countNonCompeting(item), 0);
   const others = held ? `${formatCount(held, "request is", "requests are")} waiting, but not because of a seat shortage.` : "";
   if (full.length) return { bad: statement(full, "is full", "are full"), rest: others || "No requests are waiting." };
   const kept = named((seats) => seats.reserved && !freeSeats(seats));
   if (kept.length) return { bad: "", rest: `Only reserved seats of ${formatList(kept)} are left. ${others}`.trim() };
+  const leased = named(hasNoneFree);
+  if (leased.length) return { bad: "", rest: `All unused seats of ${formatList(leased)} are leased to sites. ${others}`.trim() };
   const { concerns = [], trouble = [] } = pool.value;
   // Guests do not receive `concerns`, only a generic `trouble` line if there is an alert.
   const hasAlert = concerns.length ? concerns.some(({ severity }) => severity !== "info") : trouble.length > 0;
@@ -112,7 +138,7 @@ function describeUse(all) {
   const counted = all.filter((seats) => !seats.uncounted);
   const uncounted = all.filter((seats) => seats.uncounted);
   const used = (some) => some.reduce((sum, seats) => sum + usedSeats(seats), 0);
-  const total = counted.reduce((sum, seats) => sum + seats.deployed, 0);
+  const total = counted.reduce((sum, seats) => sum + capacity(seats), 0);
   const parts = [
     (counted.length || !uncounted.length) && `${formatNumber(used(counted))} of ${formatCount(total, "seat")}`,
     uncounted.length && formatCount(used(uncounted), "uncounted seat"),

@@ -1,4 +1,4 @@
-// The panels below the feature list: servers, license file, pending borrows and recent activity.
+// The panels below the feature list: servers, sites, license file, pending borrows and recent activity.
 
 import { confirmDrain } from "./admin-actions.js";
 import { canAudit, canChange } from "./api.js";
@@ -10,6 +10,7 @@ import { html } from "./library.js";
 import { openLicenseDialog } from "./license-dialog.js";
 import { requested, unitsSuffix } from "./products.js";
 import { view, viewUrl } from "./router.js";
+import { ParentSummary, sitesLabel, SitesSummary } from "./sites.js";
 import { canGrant, features, pool } from "./state.js";
 import { checkoutsHidden, events, live, streamLimitReached } from "./stream.js";
 import { queuePositionText } from "./wait-reasons.js";
@@ -18,20 +19,24 @@ const MAX_EVENTS = 15;
 const MAX_BORROWS = 8;
 
 export function ServersPanel() {
-  const { servers, license } = pool.value;
+  const { servers, license, site } = pool.value;
   return html`<section aria-labelledby="servers">
     <h3 id="servers">Servers</h3>
     <${ServerList} all=${servers} />
     <${Borrows} />
-    <h3>License</h3>
-    <ul class="lines">
-      <li>
-        ${license.sequence ? `License file ${license.sequence}` : "No license is installed"}
-        ${canChange() && html`<button class="end" onClick=${openLicenseDialog}>Install license</button>`}
-      </li>
-    </ul>
+    ${sitesLabel() && html`<${site ? ParentSummary : SitesSummary} />`}
+    ${!site && html`<${LicenseSummary} sequence=${license.sequence} />`}
   </section>`;
 }
+
+const LicenseSummary = ({ sequence }) =>
+  html`<h3>License</h3>
+    <ul class="lines">
+      <li>
+        ${sequence ? `License file ${sequence}` : "No license is installed"}
+        ${canChange() && html`<button class="end" onClick=${openLicenseDialog}>Install license</button>`}
+      </li>
+    </ul>`;
 
 export const ServerList = ({ all }) =>
   html`<ul class="lines servers">

@@ -6,6 +6,7 @@ import { html, useEffect } from "./library.js";
 import { openPolicyEditor } from "./policy-editor.js";
 import { LoadStatus, useResource } from "./polling.js";
 import { view, viewUrl } from "./router.js";
+import { pool } from "./state.js";
 
 const POLL_MS = 60_000;
 
@@ -43,6 +44,7 @@ export function FeatureRules({ name }) {
 export function PolicyView() {
   const resource = usePolicy();
   const { number, text = "" } = resource.result ?? {};
+  const { parent } = pool.value;
   const lines = text.trimEnd().split("\n");
   const isInner = (at) => /^\s+[^-\s]/.test(lines[at - 1] || "");
   const marked = new Set();
@@ -57,9 +59,10 @@ export function PolicyView() {
   const editLabel = canChange() ? (number ? "Edit" : "Create policy") : "Preview a change";
   return html`<div class="heading">
       <h1>${number ? `Policy ${number}` : "Policy"}</h1>
-      ${resource.result && canAudit() && html`<button onClick=${() => openPolicyEditor(resource.result)}>${editLabel}</button>`}
+      ${resource.result && canAudit() && !parent && html`<button onClick=${() => openPolicyEditor(resource.result)}>${editLabel}</button>`}
     </div>
     <${LoadStatus} resource=${resource} what="the policy" />
+    ${parent && html`<p class="soft">This site follows the policy of its parent pool ${parent}, where it can be edited.</p>`}
     ${number === 0 && html`<p>The pool has no policy: everyone can use every feature.</p>`}
     ${
       number > 0 &&

@@ -21,7 +21,7 @@ function PriceNotes({ product }) {
 /** The breakdown of a counted feature's use. The rows add up to its units that are in use or booked. */
 export function ProductTable({ seats, selected }) {
   if (!seats.products?.length) return null;
-  const direct = usedSeats(seats) + seats.booked - seats.products.reduce((sum, product) => sum + product.units, 0);
+  const direct = usedSeats(seats) - (seats.in_use_at_sites ?? 0) + seats.booked - seats.products.reduce((sum, product) => sum + product.units, 0);
   return html`<div class="products">
     <h3>Products paid with ${seats.feature}</h3>
     <div tabindex="0" role="region" aria-label=${`Products paid with ${seats.feature}`}>

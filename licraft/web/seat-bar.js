@@ -2,7 +2,7 @@
 
 import { formatNumber, formatTime } from "./format.js";
 import { html } from "./library.js";
-import { leveledUnits, offlineSeats, usageHistory, usedSeats } from "./state.js";
+import { idleAtSites, leveledUnits, offlineSeats, usageHistory, usedSeats } from "./state.js";
 
 const MAX_LABELED_SERVERS = 4;
 
@@ -21,7 +21,9 @@ export function SeatBar({ seats }) {
   if (leveledUnits(seats)) parts.push(`${leveledUnits(seats)} in use by leveled products`);
   if (offlineSeats(seats)) parts.push(`${offlineSeats(seats)} offline`);
   if (seats.booked) parts.push(`${seats.booked} booked and idle`);
-  const idle = seats.deployed - usedSeats(seats) - seats.booked;
+  if (seats.at_sites) parts.push(`sites ${seats.in_use_at_sites} of ${seats.at_sites} in use`);
+  if (seats.obtainable) parts.push(`${seats.obtainable} more at the parent pool`);
+  const idle = seats.deployed - usedSeats(seats) - idleAtSites(seats) - seats.booked;
   const reserved = (100 * seats.reserved) / Math.max(1, idle);
   const named = servers.length <= MAX_LABELED_SERVERS;
   const label = parts.join(", ") || "no seats";
@@ -49,6 +51,20 @@ export function SeatBar({ seats }) {
       html`<span key="/booked" style=${{ flexGrow: seats.booked }}>
       <i><${ReservedPart} percent=${100} /></i>
       ${named && html`<small>booked ${seats.booked}</small>`}
+    </span>`
+    }
+    ${
+      seats.at_sites > 0 &&
+      html`<span key="/sites" style=${{ flexGrow: seats.at_sites }}>
+      <i><s style=${{ width: `${(100 * seats.in_use_at_sites) / seats.at_sites}%` }} /></i>
+      ${named && html`<small>sites ${formatNumber(seats.in_use_at_sites)}/${formatNumber(seats.at_sites)}</small>`}
+    </span>`
+    }
+    ${
+      seats.obtainable > 0 &&
+      html`<span key="/parent" class="pool" style=${{ flexGrow: seats.obtainable }}>
+      <i />
+      ${named && html`<small>at the parent ${formatNumber(seats.obtainable)}</small>`}
     </span>`
     }
   </div>`;

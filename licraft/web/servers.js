@@ -24,7 +24,7 @@ export function ServerView() {
   if (!server) return html`<h1 class="heading">The pool has no servers yet</h1>`;
   const { name, url } = server;
   const reachable = isReachable(server);
-  const own = ({ topic, about }) => about === name && topic !== "seats";
+  const own = ({ topic, about, code }) => about === name && topic !== "seats" && (topic !== "sites" || code === "lease_clock_unknown");
   return html`<h1 class="heading">Server ${name}</h1>
     <nav class="filters" aria-label="Servers">
       ${servers.map(

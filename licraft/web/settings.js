@@ -26,7 +26,7 @@ export const Settings = () =>
     <section class="box side"><${GuestAccess} /></section>
     <section class="box side"><${Administrators} /></section>
     <section class="box side"><${Notifications} /></section>
-    <section class="box side"><${ExportImport} /></section>`;
+    ${!pool.value.site && html`<section class="box side"><${ExportImport} /></section>`}`;
 
 function GuestAccess() {
   // A pool without tokens ignores the guest settings and treats every request as an administrator's.

@@ -118,16 +118,25 @@ const isQueueTooLong = () => features.peek().reduce((sum, seats) => sum + estima
 export const leveledUnits = (seats) => seats.leveled ?? 0;
 
 /** The number of seats checked out for offline use. */
-export const offlineSeats = (seats) => seats.commuters - seats.booked - leveledUnits(seats);
+export const offlineSeats = (seats) => seats.commuters - seats.booked - leveledUnits(seats) - (seats.at_sites ?? 0);
 
-/** The number of seats in use, online and offline. */
-export const usedSeats = (seats) => seats.in_use + offlineSeats(seats);
+/** The number of seats in use: online, offline and at the pool's sites. */
+export const usedSeats = (seats) => seats.in_use + offlineSeats(seats) + (seats.in_use_at_sites ?? 0);
 
-/** The number of seats available to anyone now: not in use, booked or reserved. */
+/** The number of seats that the pool's sites have leased and are not using. */
+export const idleAtSites = (seats) => (seats.at_sites ?? 0) - (seats.in_use_at_sites ?? 0);
+
+/** The number of seats in service. At a site, it includes those that the parent pool could still lease to it. */
+export const capacity = (seats) => seats.deployed + (seats.obtainable ?? 0);
+
+/** The number of seats available to anyone now: not in use, booked, reserved or leased to a site. */
 export const freeSeats = (seats) =>
-  seats.status === "valid"
-    ? Math.max(0, seats.deployed - usedSeats(seats) - seats.booked - seats.reserved)
+  seats.status === "valid" && !seats.lease_ended
+    ? Math.max(0, capacity(seats) - usedSeats(seats) - idleAtSites(seats) - seats.booked - seats.reserved)
     : 0;
+
+/** Whether a feature has no free seat, although it could have some. */
+export const hasNoneFree = (seats) => Boolean(seats.deployed || seats.leasable || seats.withheld) && !freeSeats(seats);
 
 /** Whether the connected server can grant seats, which requires a quorum. */
 export const canGrant = computed(
