@@ -39,8 +39,8 @@ class SiteGateway:
         self._context = context
         self._responses = responses
         self._signer = signer
-        self._certified: dict[str, tuple[str, str]] = {}
-        """The credential and the pool key in each site's last valid certificate."""
+        self._certified: dict[str, tuple[str, str, str]] = {}
+        """Each site's last valid certificate, after the credential and the pool key in it."""
         self._busy_until_s: dict[str, float] = {}
 
     async def serve(
@@ -80,7 +80,8 @@ class SiteGateway:
     def _authenticate(self, kind: str, message: SiteMessage) -> Problem | None:
         state, name = self._context.state, message.site
         credential = state.sites[name].credential if name in state.sites else ""
-        is_certified = self._certified.get(name) == (credential, message.key) or is_signed_by(
+        certified = credential, message.key, message.certificate
+        is_certified = self._certified.get(name) == certified or is_signed_by(
             credential, certificate_text(state.pool_key, name, message.key), message.certificate
         )
         text = request_text(kind, state.pool_key, name, message.body) if is_certified else b""
@@ -90,7 +91,7 @@ class SiteGateway:
                 "or the site file is for another pool"
             )
             return Problem(403, DenialCode.NOT_AUTHORIZED, detail)
-        self._certified[name] = credential, message.key
+        self._certified[name] = certified
         return None
 
     def check_rate(self, name: str, size: int = 0) -> Problem | None:
