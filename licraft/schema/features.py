@@ -188,7 +188,6 @@ class FeatureView(Struct):
     # Only at a site, where `entitled` is the leased number: the most seats that it could lease.
     leasable: int | UnsetType = UNSET
     obtainable: int | UnsetType = UNSET  # how many more the parent had at the last contact
-    lease_ended: bool | UnsetType = UNSET  # true at a site that may not grant its seats anymore
     # The rest is omitted unless the feature has a part in a price code.
     leveled: int | UnsetType = UNSET  # the part of both `in_use` and `commuters` that groups hold
     products: list[ProductView] | UnsetType = UNSET

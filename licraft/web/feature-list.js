@@ -11,7 +11,7 @@ import { formatPlaces } from "./named-users.js";
 import { updateView, view } from "./router.js";
 import { currentSearch } from "./search.js";
 import { SeatBar, Sparkline } from "./seat-bar.js";
-import { canGrant, capacity, feature, featuresLoaded, freeSeats, offlineSeats, pool, rowOf, seatsShort, usedSeats } from "./state.js";
+import { canGrant, capacity, feature, featuresLoaded, freeSeats, hasLeaseEnded, offlineSeats, pool, rowOf, seatsShort, usedSeats } from "./state.js";
 import { countNonCompeting } from "./wait-reasons.js";
 
 const INITIAL_ROWS = 60;
@@ -166,13 +166,12 @@ function StatusNotes({ seats }) {
     ${more > 0 && html`<li class="wait">${formatCount(more, "seat")} short</li>`}
     ${queued > 0 && (queued !== more || countNonCompeting(seats) > 0) && html`<li class="soft">${queued} in the queue</li>`}
     ${denied > 0 && html`<li class="bad" title="Requests denied in the last hour, including retries">${denied} denied</li>`}
-    ${seats.status !== "valid" && html`<li class="bad">${seats.status.replaceAll("_", " ")}</li>`}
+    ${seats.status !== "valid" && html`<li class="bad">${hasLeaseEnded(seats) ? "lease ended" : seats.status.replaceAll("_", " ")}</li>`}
     ${expired.length > 0 && html`<li class="bad">${formatList(expired)} expired</li>`}
     ${
       expiresSoon(seats) &&
       html`<li class=${days < 14 ? "bad" : "wait"}>expires ${formatExpiry(seats.expires)}</li>`
     }
-    ${seats.lease_ended && html`<li class="bad">lease ended</li>`}
     ${seats.withheld > 0 && html`<li class="wait">${seats.withheld} withheld for sites</li>`}
     ${seats.over > 0 && html`<li class="wait">${seats.over} over the ${"leasable" in seats ? "lease" : "license"}</li>`}
     ${seats.overdrawn > 0 && html`<li class="wait">${seats.overdrawn} in overdraft</li>`}
@@ -181,6 +180,6 @@ function StatusNotes({ seats }) {
     ${seats.booked > 0 && html`<li class="soft">${seats.booked} booked</li>`}
     ${offlineSeats(seats) > 0 && html`<li class="soft">${offlineSeats(seats)} offline</li>`}
     ${seats.at_sites > 0 && html`<li class="soft">${seats.at_sites} at sites</li>`}
-    ${"leasable" in seats && !seats.uncounted && !seats.lease_ended && html`<li class="soft">${seats.deployed} leased</li>`}
+    ${"leasable" in seats && !seats.uncounted && !hasLeaseEnded(seats) && html`<li class="soft">${seats.deployed} leased</li>`}
   </ul>`;
 }

@@ -9,6 +9,7 @@ import {
   features,
   featuresLoaded,
   freeSeats,
+  hasLeaseEnded,
   hasNoneFree,
   idleAtSites,
   online,
@@ -88,7 +89,7 @@ function parentHeadline() {
   if (!parent) return null;
   const has = (code) => concerns.some((alert) => alert.code === code);
   if (!license.sequence) return { bad: `Waiting for the parent pool ${parent}.`, rest: "No seats are granted until it answers." };
-  const ended = features.value.filter((seats) => seats.lease_ended);
+  const ended = features.value.filter(hasLeaseEnded);
   if (ended.length) {
     const which = ended.length < features.value.length ? ` of ${formatList(ended.map((seats) => seats.feature))}` : "";
     return { bad: `The lease${which} has ended.`, rest: `Checkouts are denied until the parent pool ${parent} renews it.` };

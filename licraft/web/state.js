@@ -131,9 +131,12 @@ export const capacity = (seats) => seats.deployed + (seats.obtainable ?? 0);
 
 /** The number of seats available to anyone now: not in use, booked, reserved or leased to a site. */
 export const freeSeats = (seats) =>
-  seats.status === "valid" && !seats.lease_ended
+  seats.status === "valid"
     ? Math.max(0, capacity(seats) - usedSeats(seats) - idleAtSites(seats) - seats.booked - seats.reserved)
     : 0;
+
+/** Whether this pool is a site whose lease of a feature has ended. */
+export const hasLeaseEnded = (seats) => "leasable" in seats && seats.status === "expired";
 
 /** Whether a feature has no free seat, although it could have some. */
 export const hasNoneFree = (seats) => Boolean(seats.deployed || seats.leasable || seats.withheld) && !freeSeats(seats);

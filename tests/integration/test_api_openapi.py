@@ -62,7 +62,7 @@ def test_document_suits_client_generators():
     optional = set(schemas["FeatureView"]["properties"]) - set(schemas["FeatureView"]["required"])
     assert optional == {
         *("leveled", "products", "prices", "uncounted", "named_users"),
-        *("at_sites", "in_use_at_sites", "withheld", "lease_ended", "leasable", "obtainable"),
+        *("at_sites", "in_use_at_sites", "withheld", "leasable", "obtainable"),
     }
     assert schemas["CheckoutRequest"]["properties"]["count"]["default"] == 1
     tags = {c["operationId"]: c["tags"] for p in document["paths"].values() for c in p.values()}

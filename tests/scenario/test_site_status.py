@@ -118,7 +118,7 @@ async def test_both_ends_notify_of_an_outage_and_of_its_end():
                 alerts()[0]["site_lease_expiry"] == alerts()[1]["parent_lease_expiry"] == severity
             )
         assert states() == ("lease_ended",) * 2
-        assert admin_of(site).views.get_feature("cad").lease_ended
+        assert admin_of(site).views.get_feature("cad").status == "expired"
         link.is_cut = False
         await site.advance(30)
         assert (states(), alerts()) == (("connected",) * 2, ({}, {}))

@@ -22,7 +22,6 @@ _BY_TYPE: dict[str, dict[str, str]] = {
         "in_use_at_sites": "The leased seats that sites last reported in use; not in `in_use`",
         "withheld": "Seats that are out of service after a restore, because sites may hold them",
         "obtainable": "Only at a site: how many more seats its parent last had for it",
-        "lease_ended": "True at a site whose lease of the feature has ended, otherwise omitted",
         "leasable": "The most seats that this site could lease; omitted unless the pool is a site",
     },
     "SiteLimitsBody": {

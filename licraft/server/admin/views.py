@@ -328,7 +328,6 @@ class PoolViews:
             withheld=seats.shown_withheld if sites else UNSET,
             leasable=self._leased.most_seats(seats.feature) if state.uplink else UNSET,
             obtainable=self._leased.count_obtainable(seats.feature) if state.uplink else UNSET,
-            lease_ended=self._has_lease_ended(seats) or UNSET,
             leveled=seats.leveled if products else UNSET,
             products=products or UNSET,
             prices=self.products.list_prices(seats.feature) or UNSET,
