@@ -91,6 +91,14 @@ class SiteHandlers:
         return await self._commit(file.site, JoinParent(connection), why)
 
     async def _commit(self, name: str, command: Command, refusal: str) -> SiteChange | Problem:
+        state = self._context.state
+        older = [server.name for server in state.servers.values() if server.knows < command.SINCE]
+        if older and state.version < command.SINCE:
+            detail = (
+                "sites need this release of licraft on every server of the pool: first upgrade "
+                f"and start {', '.join(older)}"
+            )
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         outcome = await self._changes.commit(command)
         if isinstance(outcome, Problem):
             return outcome

@@ -1,0 +1,28 @@
+"""A pool gets sites, or becomes one, only when none of its servers is of an earlier release."""
+
+import pytest
+from support.site_processes import add_site
+
+from released.test_upgrade import PATIENCE_S
+from released.test_upgrade import pool as pool
+from released.test_upgrade import python as python
+
+pytestmark = pytest.mark.gate
+
+
+@pytest.mark.parametrize("python", ["94bd2dce"], indirect=True)
+def test_site_add_names_the_server_that_must_be_upgraded(python, pool):
+    pool.start("gamma", run=lambda config: [*python, "-m", "licraft", "run", "--config", config])
+    pool.start("alpha", "beta")
+    pool.wait_ready(within_s=PATIENCE_S)
+    pool.wait_everywhere(lambda name: pool.get(name, "/v1/features/cad").status == 200, 20, "cad")
+    for at in ("alpha", "gamma"):
+        refused = pool.licraft("site", "add", "lyon", at=at)
+        assert (refused.returncode != 0, refused.stdout) == (True, "")
+        assert "upgrade" in refused.stderr
+        assert "gamma" in refused.stderr or at == "gamma"
+
+    pool.stop("gamma")
+    pool.start("gamma")
+    pool.wait_ready(within_s=PATIENCE_S)
+    assert add_site(pool, "lyon")["site"] == "lyon"
