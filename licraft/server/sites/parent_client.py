@@ -20,6 +20,8 @@ from licraft.util.text_input import to_safe_line
 AnswerT = TypeVar("AnswerT", bound=msgspec.Struct)
 
 _MAX_ERROR_CHARS = 300
+_SLOW_S = 4.0
+"""A healthy server answers a request for a lease sooner, even if it has to gather seats."""
 
 
 class ParentError(LicraftError):
@@ -49,7 +51,7 @@ TransportFactory = Callable[[ParentConnection], ParentTransport]
 
 
 class ParentClient:
-    """Sends requests to one of the parent's servers, and moves on to the next if that fails."""
+    """Sends requests to one of the parent's servers, and moves on if that fails or is slow."""
 
     def __init__(self, context: ServerContext, signer: ProofSigner) -> None:
         self._context = context
@@ -76,7 +78,7 @@ class ParentClient:
         signature = key.sign(request_text(kind, link.parent_key, link.site, body))
         message = SiteMessage(link.site, key.public, link.certificate, body, signature)
         # Sites start at different servers, which spreads their load.
-        place = self._place
+        place, sent_s = self._place, self._context.now()
         url = link.urls[(place + int(request.instance, 16)) % len(link.urls)]
         try:
             response = await self._get_transport(link).post(
@@ -87,6 +89,8 @@ class ParentClient:
             self._place = place + 1 if place == self._place else self._place
             message_text = to_safe_line(f"{url}: {fault}")[:_MAX_ERROR_CHARS]
             raise ParentError(message_text, fault.code[:_MAX_ERROR_CHARS]) from None
+        if kind == "lease" and self._context.now() - sent_s > _SLOW_S:
+            self._place = place + 1
         if isinstance(answer, WrongInstance):
             self._parent_instance = answer.parent_instance
             raise ParentChanged("the parent pool has been restored")
