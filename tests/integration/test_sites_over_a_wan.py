@@ -3,8 +3,9 @@
 import os
 import shutil
 import socket
+import threading
 import time
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 from support.processes import READY_S, ServerPool, wait_for
@@ -170,16 +171,46 @@ def test_a_destroyed_sites_seats_return_when_the_lease_ends_and_no_sooner(office
     assert waited_s > lease_s - renewal_s
 
 
+@contextmanager
+def delay_packets(offices, parent, name):
+    """Make a server's answers arrive just before the site would give up."""
+    offices.extra_delay_s = {parent.planned[name].api_port: 4.0}
+    yield
+    offices.extra_delay_s = {}
+
+
+@contextmanager
+def starve_process(offices, parent, name):
+    """Let a server run for only a tenth of the time, in bursts that keep it in the pool."""
+    done = threading.Event()
+
+    def starve():
+        while not done.wait(0.1):
+            parent.pause(name)
+            done.wait(0.9)
+            parent.resume(name)
+
+    thread = threading.Thread(target=starve)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()
+
+
 @pytest.mark.soak
-def test_a_slow_server_at_the_parent_does_no_harm(offices):
+@pytest.mark.parametrize("slow_down", [delay_packets, starve_process])
+def test_a_slow_server_at_the_parent_does_no_harm(offices, slow_down):
     parent, _ = offices.start_pools(hq=3, lyon=1)
+    parent.install({"cad": 10_000})
     offices.connect("lyon", lease=20)
     seats = [offices.hold("lyon")]
-    # The site may be using any of the servers. Each answers just before the site would give up.
-    for server in parent.planned.values():
-        offices.extra_delay_s = {server.api_port: 4.0}
-        keep_holding(seats, 25.0)
-        began_s = time.monotonic()
-        seats.append(offices.hold("lyon", 3))
-        print("more seats after", time.monotonic() - began_s, server.name)
+    # The site may be using any of the servers. Each request needs more seats than it has.
+    for name, count in zip(parent.names, (10, 100, 1000), strict=True):
+        with slow_down(offices, parent, name):
+            keep_holding(seats, 25.0)
+            began_s = time.monotonic()
+            seats.append(offices.hold("lyon", count))
+            print(f"more seats after {time.monotonic() - began_s:.1f} s, with {name} slow")
     keep_holding(seats, 0.0)
