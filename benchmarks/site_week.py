@@ -37,7 +37,7 @@ _FEATURE, _SERVER = "cad", "alpha"
 _BUSY_TICK_S = 0.06
 _REVIEW_S, _QUIET_TICK_S, _SERVER_LEASE_S = 30.0, 400.0, 600.0
 _KEEPALIVE_TIMERS = (
-    "licraft.server.sites.leasing._MAX_RENEW_S",
+    "licraft.core.sites._MAX_RENEW_S",
     "licraft.server.sites.watches.WATCH_S",
     "licraft.server.sites.link.WATCH_S",
 )

@@ -84,7 +84,7 @@ class ParentClient:
             response = await self._get_transport(link).post(
                 url, f"/v1/site/{kind}", msgspec.json.encode(message), timeout_s
             )
-            answer = _read_reply(*response, link.parent_key, signature, answer_type)
+            answer = read_reply(*response, link.parent_key, signature, answer_type)
         except ParentError as fault:
             self._place = place + 1 if place == self._place else self._place
             message_text = to_safe_line(f"{url}: {fault}")[:_MAX_ERROR_CHARS]
@@ -114,9 +114,10 @@ class ParentClient:
             await transport.close()
 
 
-def _read_reply(
+def read_reply(
     status: int, body: bytes, parent_key: str, signature: str, answer_type: type[AnswerT]
 ) -> AnswerT | WrongInstance:
+    """Verify and decode the response to the request that has `signature`. Raises ParentError."""
     try:
         if status != 200:
             problem = msgspec.json.decode(body, type=Problem)

@@ -1,0 +1,202 @@
+"""Stand-ins for hundreds of sites, which send a real parent the requests that real sites send.
+
+Each signs its requests, verifies the answers, and uses a site's HTTP transport. It plans its lease
+by the rules of `licraft.server.sites.planner`, for one feature whose users come and go at random.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+import secrets
+import time
+from collections import Counter
+from contextlib import suppress
+from typing import TypeVar
+
+import msgspec
+
+from benchmarks.systems import FEATURE
+from licraft.core.borrowing import min_allocation_within_threshold
+from licraft.core.uplink import ParentConnection
+from licraft.daemon.parent_transport import HttpParentTransport
+from licraft.schema.sites import SiteFile, SiteMessage
+from licraft.server.consensus.pool_key import PoolKey
+from licraft.server.sites.messages import (
+    FeatureReport,
+    LeaseAnswer,
+    LeaseRequest,
+    SharedCatalog,
+    SiteRequest,
+    WatchAnswer,
+    WatchRequest,
+    Wish,
+    WrongInstance,
+    certificate_text,
+    request_text,
+)
+from licraft.server.sites.parent_client import ParentError, read_reply
+from licraft.server.sites.planner import SPARE_FOR_S
+
+AnswerT = TypeVar("AnswerT", bound=msgspec.Struct)
+
+SEATS_IN_USE = 100
+"""The average at each site. A session lasts an hour, so this is also the checkouts per hour."""
+SURGE = 1.5
+"""How many times as many checkouts the users ask for during a shortage."""
+_SESSION_S = 3600.0
+_THRESHOLD = 0.8
+_HOLD_S, _SCARCE_HOLD_S = 2.5, 1.0
+_PAUSE_S, _RETRY_S, _TIMEOUT_S = 0.05, 1.0, 60.0
+
+
+class SimulatedSite:
+    """One site. It counts its requests and failures in `counts`, which all sites share."""
+
+    def __init__(self, file: SiteFile, ca: str, seed: int, counts: Counter[str]) -> None:
+        self._key = PoolKey(secrets.token_hex(32))
+        certificate = PoolKey(file.credential).sign(
+            certificate_text(file.parent_key, file.site, self._key.public)
+        )
+        url = file.urls[seed % len(file.urls)]
+        self._link = ParentConnection(
+            file.site, file.parent, file.parent_key, certificate, (url,), ca
+        )
+        self._transport = HttpParentTransport(self._link)
+        self._random, self._counts = random.Random(seed), counts
+        self._instance, self._parent_instance = secrets.token_hex(6), ""
+        self._serial = 0
+        self.catalog = self._class = ""
+        self.leased, self._in_use = 0, SEATS_IN_USE
+        self._checkouts_per_s = SEATS_IN_USE / _SESSION_S
+        self._held: list[float] = []
+        """For each request that has no seat yet, when it will be denied."""
+        self._wanted: list[tuple[float, int]] = []
+        """When the site last wanted each of some numbers of seats."""
+        self._short: list[str] = []
+        self._is_scarce = self._is_queued = False
+        self._renew_at_s = self._ask_at_s = 0.0
+        self._changed = asyncio.Event()
+
+    def surge(self) -> None:
+        """Use all leased seats, ask for many more at once, and go on at a higher rate."""
+        self._in_use, self._checkouts_per_s = self.leased, SURGE * SEATS_IN_USE / _SESSION_S
+        self._held += [time.monotonic() + _HOLD_S] * (SEATS_IN_USE // 5)
+        self._changed.set()
+
+    async def run(self) -> None:
+        """Lease seats until the task is canceled."""
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._change_demand())
+                await self._follow_demand(tasks)
+        finally:
+            await self._transport.close()
+
+    async def _change_demand(self) -> None:
+        while True:
+            rate = self._checkouts_per_s + self._in_use / _SESSION_S
+            await asyncio.sleep(self._random.expovariate(rate))
+            self._wanted.append((time.monotonic(), self._count_wanted_seats()))
+            if self._random.random() * rate < self._checkouts_per_s:
+                self._counts["checkouts"] += 1
+                hold_s = _SCARCE_HOLD_S if self._is_scarce else _HOLD_S
+                self._held.append(time.monotonic() + hold_s)
+            else:
+                self._in_use -= 1
+            self._changed.set()
+
+    def _count_wanted_seats(self) -> int:
+        needed = self._in_use + len(self._held)
+        return needed if self._short else min_allocation_within_threshold(needed, _THRESHOLD)
+
+    async def _follow_demand(self, tasks: asyncio.TaskGroup) -> None:
+        while True:
+            self._changed.clear()
+            now = time.monotonic()
+            granted = max(0, min(len(self._held), self.leased - self._in_use))
+            self._in_use += granted
+            self._held = [until_s for until_s in self._held[granted:] if until_s > now]
+            self._wanted = [row for row in self._wanted if row[0] > now - SPARE_FOR_S]
+            wanted = self._count_wanted_seats()
+            kept = wanted if self._short else max([wanted, *(count for _, count in self._wanted)])
+            ask_at_s = self._ask_at_s if wanted > self.leased else math.inf
+            due_s = min(self._renew_at_s, ask_at_s)
+            if now >= due_s or kept < self.leased or self._is_queued != bool(self._held):
+                self.leased = min(self.leased, kept)
+                try:
+                    await self._renew(wanted)
+                    tasks.create_task(self._watch(self._serial))
+                    await asyncio.sleep(_PAUSE_S)
+                except ParentError:
+                    self._renew_at_s = 0.0
+                    await asyncio.sleep(_RETRY_S)
+                continue
+            spare_s = [at_s + SPARE_FOR_S for at_s, _ in self._wanted]
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min([due_s, *self._held, *spare_s]) - now):
+                    await self._changed.wait()
+
+    async def _renew(self, wanted: int) -> None:
+        self._serial += 1
+        classes, before, sent_s = (self._class,), self.leased, time.monotonic()
+        report = FeatureReport(
+            holds={self._class: max(before, self._in_use)} if before else {},
+            keeps={self._class: before} if before else {},
+            more=[Wish(classes, wanted - before)] if wanted > before else [],
+            first=Wish(classes, 1) if self._held else None,
+            in_use=self._in_use,
+        )
+        reports = {FEATURE: report} if self._class else {}
+        request = LeaseRequest(self._serial, self.catalog, reports)
+        answer = await self._call("lease", request, LeaseAnswer)
+        lease = answer.leases.get(FEATURE)
+        self.leased = sum(lease.seats.values()) if lease else 0
+        self._short, self._is_scarce = answer.short, bool(answer.scarce)
+        self._is_queued = report.first is not None and self.leased <= before
+        self._renew_at_s = sent_s + answer.renew_s
+        self._ask_at_s = time.monotonic() + _RETRY_S if reports and self.leased < wanted else 0.0
+        if answer.catalog is not None:
+            if not self._class:
+                shared = msgspec.json.decode(answer.catalog.shared, type=SharedCatalog)
+                self._class = shared.codes[0].id
+            self.catalog = answer.catalog.digest
+
+    async def _watch(self, serial: int) -> None:
+        number = 0
+        while serial == self._serial:
+            number += 1
+            request = WatchRequest(serial, number, self.catalog, self._short)
+            try:
+                answer = await self._call("watch", request, WatchAnswer)
+            except ParentError:
+                answer = WatchAnswer(self._short, should_renew=True)
+            if serial == self._serial:
+                self._short = answer.short
+                self._changed.set()
+                if answer.should_renew:
+                    self._renew_at_s = 0.0
+                    return
+
+    async def _call(self, kind: str, request: SiteRequest, answer_type: type[AnswerT]) -> AnswerT:
+        link, self._counts[kind] = self._link, self._counts[kind] + 1
+        request.instance, request.parent_instance = self._instance, self._parent_instance
+        body = msgspec.json.encode(request).decode()
+        signature = self._key.sign(request_text(kind, link.parent_key, link.site, body))
+        message = SiteMessage(link.site, self._key.public, link.certificate, body, signature)
+        try:
+            response = await self._transport.post(
+                link.urls[0], f"/v1/site/{kind}", msgspec.json.encode(message), _TIMEOUT_S
+            )
+            answer = read_reply(*response, link.parent_key, signature, answer_type)
+        except ParentError as fault:
+            # A poll that the site's next request has overtaken is refused, and rightly so.
+            if not isinstance(request, WatchRequest) or request.serial == self._serial:
+                self._counts["failures"] += 1
+                self._counts[f"{kind}: {fault}"] += 1
+            raise
+        if isinstance(answer, WrongInstance):
+            self._parent_instance = answer.parent_instance
+            return await self._call(kind, request, answer_type)
+        return answer
