@@ -127,6 +127,8 @@ class LicenseChanged:
     """A new license file was installed, or the installed file was reevaluated for a new day."""
 
     sequence: int
+    resized: frozenset[str] | None = None
+    """At a site: the features whose number of leased seats has changed, if nothing else has."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -233,7 +233,7 @@ class LicenseServer:
                     GroupChanged: self._on_group_changed,
                     Solicit: lender.schedule_lend_response,
                     Claim: moves.on_handover_requested,
-                    LicenseChanged: lambda _: license_manager.refresh(),
+                    LicenseChanged: lambda event: license_manager.refresh(event.resized),
                     SiteChanged: self.sites.on_site_changed,
                     ServeFirst: lambda event: grants.waiting.move_to_front(event.id),
                     PreferLeader: lambda event: leader.transfer_leadership(event.server),

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
+from dataclasses import replace
 
-from licraft.core.allocation_table import FeatureSeats
+from licraft.core.allocation_table import AllocationTable, FeatureSeats
 from licraft.core.command_outcomes import (
     DONE,
     NO_EFFECT,
@@ -91,25 +92,34 @@ def _clear_license_conflicts(state: PoolState) -> None:
 
 
 def sync_seats_with_license(
-    state: PoolState, events: list[Event], *, new_file: bool = False
+    state: PoolState,
+    events: list[Event],
+    *,
+    new_file: bool = False,
+    resized: frozenset[str] | None = None,
 ) -> None:
-    """Update every feature's seats to the number that the license grants today."""
+    """Update every feature's seats to the number that the license grants today.
+
+    If only the counts of the features `resized` have changed, the others are skipped. A site's
+    counts change all day, and its license may have 5,000 features.
+    """
+    part = state if resized is None else _select_features(state, resized)
     granted = compute_entitlements(
-        state.license,
+        part.license,
         state.pool,
         state.pool_day,
         list(state.servers),
         state.pool_key,
         state.version,
     )
-    features = state.table.features
+    features = part.table.features
     for feature, seats in features.items():
         if feature not in granted:
             for pending in list(seats.pending.values()):
                 seat_borrowing.close_borrow(seats, pending, events)
     counted = {name for name, seats in features.items() if seats.uncounted is None}
     before = {name: seats.versions for name, seats in features.items() if seats.deployed}
-    changed_features = state.table.apply_entitlements(
+    changed_features = part.table.apply_entitlements(
         granted,
         state.undrained_voters,
         state.reclaimable_servers(),
@@ -118,7 +128,7 @@ def sync_seats_with_license(
         overdraft=state.policy.overdraft_lookup,
         withheld=_count_withheld_seats(state),
     )
-    recounts_terms = state.version >= 4 and _mark_terms_for_recount(state, before)
+    recounts_terms = state.version >= 4 and _mark_terms_for_recount(part, before)
     if recounts_terms or any(
         name in counted and seats.uncounted is not None for name, seats in features.items()
     ):
@@ -129,9 +139,16 @@ def sync_seats_with_license(
         # There may be 5,000 features, and most have no seats to distribute.
         if changed is not None and (changed.pending or changed.changing or changed.above_target):
             seat_borrowing.distribute_available_seats(state, changed, events)
-    if state.version >= 4:
+    if state.version >= 4 and resized is None:
         named_users.sync_lists_with_license(state)
-    events.append(LicenseChanged(state.license.sequence))
+    events.append(LicenseChanged(state.license.sequence, resized))
+
+
+def _select_features(state: PoolState, names: frozenset[str]) -> PoolState:
+    """Return a view of the state with only these licensed features, whose rows it shares."""
+    codes = tuple(code for code in state.license.codes if code.feature in names)
+    table = AllocationTable({name: state.table.features[name] for name in sorted(names)})
+    return replace(state, license=replace(state.license, codes=codes), table=table)
 
 
 def _count_withheld_seats(state: PoolState) -> dict[str, int]:

@@ -114,12 +114,17 @@ def _install_leased_seats(
     state: PoolState, uplink: Uplink, new: tuple[LicenseCode, ...] | None, events: list[Event]
 ) -> None:
     """Make the site's license grant the leased seats, under the `new` codes if there are any."""
-    counted, codes = [], state.license.codes if new is None else new
+    counted, resized, codes = [], set(), state.license.codes if new is None else new
     for entry, code in zip(uplink.catalog.entries, codes, strict=False):
         lease = uplink.leases.get(code.feature)
         count = lease.seats.get(entry.id, 0) if lease is not None else 0
-        is_current = code.count == count or code.is_uncounted
-        counted.append(code if is_current else replace(code, count=count))
-    if new is not None or tuple(counted) != codes or not state.license.sequence:
+        if code.count == count or code.is_uncounted:
+            counted.append(code)
+        else:
+            counted.append(replace(code, count=count))
+            resized.add(code.feature)
+    is_new = new is not None or not state.license.sequence
+    if is_new or resized:
         state.license = LicenseFile(None, state.license.sequence + 1, "", tuple(counted))
-        licenses.sync_seats_with_license(state, events, new_file=True)
+        only = None if is_new else frozenset(resized & state.table.features.keys())
+        licenses.sync_seats_with_license(state, events, new_file=True, resized=only)

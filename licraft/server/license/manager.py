@@ -149,11 +149,17 @@ class LicenseManager:
 
     # -- reacting to state changes ------------------------------------------------------------
 
-    def refresh(self) -> None:
-        """Update derived state after the installed license file or the pool's date has changed."""
+    def refresh(self, resized: frozenset[str] | None = None) -> None:
+        """Update derived state after the installed license file or the pool's date has changed.
+
+        At a site, it may be that only the counts of the features `resized` have changed.
+        """
         if self.state.license.sequence:
             self.expiry.refresh()
-            self.terms = LicensedTerms(self.state)
+            if resized is None:
+                self.terms = LicensedTerms(self.state)
+            else:
+                self.terms = self.terms.copy_with_new_counts(self.state, resized)
             uplink = self.state.uplink
             if uplink is None:
                 self._schedule_local_copy_sync()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from copy import copy
+from dataclasses import dataclass, replace
 from datetime import date
 from math import inf
 from typing import Any
@@ -129,6 +130,15 @@ class LicensedTerms:
                 self.products.setdefault(feature, []).append(product)
                 if any(LINGER in code.program_options for code in codes):
                     self.paid_modes.add(feature)
+
+    def copy_with_new_counts(self, state: PoolState, features: frozenset[str]) -> LicensedTerms:
+        """Return the terms of a license that differs only in the seat counts of `features`."""
+        codes = tuple(code for code in state.license.codes if code.feature in features)
+        part = LicensedTerms(replace(state, license=replace(state.license, codes=codes)))
+        terms = copy(self)
+        terms._valid, terms._in_force = self._valid | part._valid, self._in_force | part._in_force
+        terms._groups = {}
+        return terms
 
     def licensed_prices(self, product: str) -> tuple[LicensedPrice, ...]:
         """Return the ways to pay for a product, in the order in which they are tried."""

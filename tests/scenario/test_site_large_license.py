@@ -1,0 +1,30 @@
+"""A change of a site's lease updates only the features that it concerns."""
+
+from copy import deepcopy
+
+from licraft.core.rules import licenses
+from licraft.server.license.terms import LicensedTerms
+from support.sites import Company
+
+
+async def test_a_lease_change_skips_other_features_and_has_the_effect_of_a_new_license(monkeypatch):
+    async with Company({"cad": 20, "sim": 20}) as company:
+        site = await company.add_site(floor=2)
+        server, seen, compute = site.server("alpha"), set(), licenses.compute_entitlements
+
+        def record_features(license, *more):
+            seen.update(code.feature for code in license.codes if not license.text)
+            return compute(license, *more)
+
+        monkeypatch.setattr(licenses, "compute_entitlements", record_features)
+        assert [each.seats for each in server.license_manager.terms.groups("cad").values()] == [2]
+        await company.hold(site, count=8)
+        await site.advance(1.0)
+        assert seen == {"cad"}
+
+        whole = deepcopy(server.state)
+        licenses.sync_seats_with_license(whole, [], new_file=True)
+        assert whole.table == server.state.table
+        for feature in ("cad", "sim"):
+            expected = LicensedTerms(whole).groups(feature)
+            assert server.license_manager.terms.groups(feature) == expected
