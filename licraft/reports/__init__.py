@@ -14,7 +14,7 @@ by product.
 render it as sentences, CSV and HTML, with charts from `svg_chart`. `usage_summary` condenses it for
 the web UI, and `denials` lists denials for the web UI. `checkouts` lists individual checkouts
 instead of totals, using the types in `checkout_rows`. `metering` totals those checkouts for a usage
-statement, and finds its gaps with `outages`.
+statement, and finds its gaps with `outages`. `site_usage` has the notes about a parent's sites.
 
 Nothing in this package reads a file or a clock. Start reading at
 `usage_report_builder.UsageReportBuilder`.

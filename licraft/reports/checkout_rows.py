@@ -45,6 +45,7 @@ class CheckoutRow(Struct, gc=False):
     product: str = ""
     product_seats: int | None = None
     mean_seats: float | None = None
+    site: str = ""
 
 
 class CheckoutReport(Struct):

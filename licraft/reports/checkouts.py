@@ -29,6 +29,7 @@ from licraft.reports.log_replay import SpanningCheckouts
 from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.repricing import RepricingLog
+from licraft.reports.site_usage import merge_site_notes
 from licraft.schema.events import LINGERING
 from licraft.util.user_host_matching import matches_user
 
@@ -112,13 +113,28 @@ class CheckoutHistory:
         The log does not record when these checkouts ended.
         """
         self._has_checkouts = self._has_names = False
-        self.needs_earlier_events = False
+        self._needs_earlier_events = False
+        self._site = ""
+        self._sites: list[tuple[CheckoutHistory, datetime | None]] = []
+
+    def add_site(
+        self, name: str, held: CurrentCheckouts | None, end: datetime | None
+    ) -> CheckoutHistory:
+        """Return the builder for a site's log. Its open checkouts count until `end`, if given."""
+        site = CheckoutHistory(self._period, self._feature, self._user, held)
+        site._site = name
+        self._sites.append((site, end))
+        return site
+
+    @property
+    def needs_earlier_events(self) -> bool:
         """Whether reading events from before the first one could change the result."""
+        return self._needs_earlier_events or any(s.needs_earlier_events for s, _ in self._sites)
 
     @property
     def has_checkouts(self) -> bool:
         """Whether the events so far contain any checkout of the feature."""
-        return self._has_checkouts
+        return self._has_checkouts or any(site.has_checkouts for site, _ in self._sites)
 
     def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
         """Process events in log order, and return the time of the last one."""
@@ -191,13 +207,17 @@ class CheckoutHistory:
         for id, line in unlogged.items():
             if self._live_ends.get(id, _EARLIEST) < line.time:
                 self._add_unlogged_checkout(line, now, hide_names=hide_names)
+        sites = {site._site: site.build_report(end or now) for site, end in self._sites}
+        for report in sites.values():
+            self._rows += report.checkouts
         self._rows.sort(key=lambda row: row.start or _EARLIEST)
         missing = self._missing + damaged
+        notes = self._build_notes(missing, nameless=hide_names)
         return CheckoutReport(
             self._period.begin.isoformat(timespec="seconds"),
             self._period.end.isoformat(timespec="seconds"),
-            missing,
-            self._build_notes(missing, nameless=hide_names),
+            missing + sum(report.missing for report in sites.values()),
+            notes + merge_site_notes({name: report.notes for name, report in sites.items()}),
             self._rows,
         )
 
@@ -239,10 +259,10 @@ class CheckoutHistory:
             times = self._reclaims if line.kind == "reclaimed" else self._interruptions
             insort(times[line.other], line.time)
             # When a server loses checkouts, the log has only their grants and no ends.
-            self.needs_earlier_events |= line.time >= self._begin
+            self._needs_earlier_events |= line.time >= self._begin
         elif line.kind == "missed":
             insort(self._gaps, line.time)
-            self.needs_earlier_events |= line.time >= self._begin
+            self._needs_earlier_events |= line.time >= self._begin
             if not line.count:
                 self._unreadable.append(line.text)
             elif self._begin <= line.time < self._end + _LATE_GAPS:
@@ -330,7 +350,7 @@ class CheckoutHistory:
 
     def _request_earlier_events_for_grant(self, checkout: ReplayedCheckout, end: datetime) -> None:
         if end > self._begin and self._matches_user_filter(checkout.source_event):
-            self.needs_earlier_events = True
+            self._needs_earlier_events = True
 
     def _find_reclaim_time(self, checkout: ReplayedCheckout) -> datetime | None:
         """Return when the pool took back the seats of the failed server that had this checkout.
@@ -505,6 +525,7 @@ class CheckoutHistory:
             about.checkout,
             job if kind == "booked" else "",
             checkout.offline_since,
+            site=self._site,
         )
         if about.product is not None:
             row.product, row.product_seats = intern(about.product.feature), about.product.count

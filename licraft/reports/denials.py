@@ -24,9 +24,11 @@ def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays
     The period must be within the period of `tables`.
     """
     features, reasons = sorted(tables.features), list(tables.reasons)
-    numbers = defaultdict[tuple[str, str, str], int](count().__next__)
+    numbers = defaultdict[tuple[str, ...], int](count().__next__)
     requesters = tables.list_requesters()
-    people = np.fromiter((numbers[who.user, who.host, who.product] for who in requesters), np.int64)
+    people = np.fromiter(
+        (numbers[who.user, who.host, who.product, who.site] for who in requesters), np.int64
+    )
     names = list(numbers)
     groups = [np.empty((0, 8), np.int64)]
     for feature, name in enumerate(features):
@@ -69,10 +71,12 @@ def build_denial_report(tables: UsageTables, period: ReportPeriod) -> DeniedDays
             format_time(last),
             *messages[last_number],
             product=names[person][2] or UNSET,
+            site=names[person][3] or UNSET,
         )
         for times, first, _, last, last_number, feature, person, reason in table[listed].tolist()
     ]
-    heads = [*_CSV_COLUMNS, "product"] if any(one.product for one in askers) else _CSV_COLUMNS
+    optional = (name for name in ("product", "site") if any(getattr(one, name) for one in askers))
+    heads = [*_CSV_COLUMNS, *optional]
     csv = format_csv(heads, ([getattr(one, head) or "" for head in heads] for one in askers))
     first_day, last_day = period.begin.date(), last_included_day(period.end)
     return DeniedDays(str(first_day), str(last_day), int(totals.sum()), askers, csv)

@@ -103,5 +103,7 @@ def _exclude_retries(asked: Integers, is_first: NDArray[np.bool_], usual_ms: Int
 
 def _requester_key(who: Requester) -> tuple[str, ...] | None:
     if who.asker:
-        return "", who.asker, who.product
-    return (*user_host_key(who.user, who.host), who.product) if who.user or who.host else None
+        return "", who.asker, who.product, who.site
+    if not (who.user or who.host):
+        return None
+    return *user_host_key(who.user, who.host), who.product, who.site

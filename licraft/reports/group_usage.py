@@ -1,4 +1,4 @@
-"""The usage of each feature by user, host or group."""
+"""The usage of each feature by user, host, group or site."""
 
 from __future__ import annotations
 
@@ -11,11 +11,10 @@ from msgspec import UNSET
 
 from licraft.reports.columns import Integers
 from licraft.reports.feature_timeline import HOUR_MS, sum_by_index
-from licraft.reports.log_events import LoggedClient
 from licraft.reports.usage_model import UsageRow
-from licraft.reports.usage_tables import Checkouts, UsageTables
+from licraft.reports.usage_tables import Checkouts, Requester, UsageTables
 
-GroupingKey = Callable[[LoggedClient], str]
+GroupingKey = Callable[[Requester], str]
 NameUnifier = Callable[[Collection[str]], Mapping[str, str]]
 
 
@@ -46,7 +45,7 @@ class GroupAggregator:
         for some in self._clients.values():
             is_used[some] = True
         used = (requesters[client] for client in np.flatnonzero(is_used).tolist())
-        spellings = [group_by(LoggedClient(who.user, who.host)) for who in used]
+        spellings = list(map(group_by, used))
         if unify_names is not None:
             spellings = list(map(unify_names(set(spellings)).__getitem__, spellings))
         names = sorted(set(spellings))

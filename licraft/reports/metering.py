@@ -72,6 +72,15 @@ class UsageMeter(CheckoutHistory):
         self._brief = defaultdict[tuple[str, str], "array[int]"](lambda: array("q"))
         """The same for `summed` events: time, total duration, units, seats and `place`."""
 
+    def create_site_meter(self, held: CurrentCheckouts | None, end: datetime) -> UsageMeter:
+        """Return a meter for a site's log, which adds to this one's totals and gaps.
+
+        The site's open checkouts count until `end`. Call the meter's `finish` after the last event.
+        """
+        site = UsageMeter(self._period, held, dict.fromkeys(held.checkouts if held else (), end))
+        site._spans, site._brief, site._declared = self._spans, self._brief, self._declared
+        return site
+
     def declare_gap(self, kind: str, begin: datetime, end: datetime, count: int = 1) -> None:
         """Declare the part of a gap that is within the period, if there is one."""
         if begin < self._end and end >= self._begin:
@@ -90,8 +99,8 @@ class UsageMeter(CheckoutHistory):
         super().process_summary(summary, events, spanning)
         self._outages.advance(self._to_time(summary.last_ms - self._begin_ms))
 
-    def measure(self, now: datetime, licensed: Mapping[str, int]) -> MonthlyUsage:
-        """Return the figures and gaps, given the seats that are `licensed` as of `now`."""
+    def finish(self, now: datetime) -> None:
+        """Add the checkouts and gaps that can be determined only at the end of the log."""
         self.build_report(now)  # This records the checkouts that have no end in the log.
         self._end_unreadable_part(now)
         outages = self._outages.list_outages()
@@ -102,6 +111,10 @@ class UsageMeter(CheckoutHistory):
             self.declare_gap("server_down", outage.begin, outage.end or now)
         for time in self._outages.removals:
             self.declare_gap("server_removed", time, time)
+
+    def measure(self, now: datetime, licensed: Mapping[str, int]) -> MonthlyUsage:
+        """Return the figures and gaps, given the seats that are `licensed` as of `now`."""
+        self.finish(now)
         used = {feature for feature, _ in (*self._spans, *self._brief)}
         features = [
             self._measure_feature(name, licensed.get(name, 0))

@@ -31,6 +31,7 @@ from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.product_usage import summarize_products
 from licraft.reports.repricing import RepricingLog
+from licraft.reports.site_usage import merge_site_notes
 from licraft.reports.summarizer import summarize_events, wait_ms
 from licraft.reports.usage_model import UsageReport, UsageRow
 from licraft.reports.usage_tables import Checkouts, UsageTables
@@ -98,6 +99,25 @@ class UsageReportBuilder:
         self._missing = 0
         self.gaps: list[str] = []
         """The report notes that describe gaps in the log."""
+        self._site = ""
+        self._sites: list[UsageReportBuilder] = []
+        self._known_ms = period.length_ms
+        """The time until which the checkouts that are still held count."""
+        self._add_held_products()
+
+    def add_site(
+        self, name: str, held: CurrentCheckouts | None, end: datetime | None
+    ) -> UsageReportBuilder:
+        """Return the builder for a site's log. Its open checkouts count until `end`, if given."""
+        site = UsageReportBuilder(self._period, self._feature, held=held)
+        site._site, site.tables = name, self.tables
+        if end is not None:
+            site._known_ms = min(self._known_ms, self._ms_since_period_start(end))
+        site._add_held_products()
+        self._sites.append(site)
+        return site
+
+    def _add_held_products(self) -> None:
         for line in self._held_checkouts.values():
             if line.product is not None:
                 self.tables.products[line.feature].add(line.product.feature)
@@ -139,7 +159,7 @@ class UsageReportBuilder:
         self, summary: LogSummary, events: list[UsageEvent], spanning: SpanningCheckouts
     ) -> None:
         """Process a summary, its other `events`, and the checkouts that end in the next one."""
-        self.tables.add_summary(summary, spanning)
+        self.tables.add_summary(summary, spanning, self._site)
         for line in events:
             if not self._is_selected(line.feature):
                 continue
@@ -157,19 +177,21 @@ class UsageReportBuilder:
     def build_report(
         self,
         by: str = "",
-        seats: Mapping[str, int] | None = None,
+        seats: Mapping[str, int | None] | None = None,
         damaged: int = 0,
         licensed: Mapping[str, int] | None = None,
+        *,
+        has_license: bool = True,
     ) -> UsageReport:
         """Return the report. Call this after all events have been processed.
 
         `seats` and `licensed` give each feature's seats in service and licensed seats, where known.
-        `damaged` is the number of log lines that could not be decoded.
+        `damaged` is the number of log lines that could not be decoded. Without `has_license`, the
+        usage is only a part of what the license is for, so the report does not compare the two.
         """
-        self._close_remaining_checkouts()
-        if missing := self._missing + damaged:
-            events = "up to 1 event is" if missing == 1 else f"up to {missing:,} events are"
-            self.gaps.insert(0, f"{events} missing in the log: more may have been in use")
+        if not has_license:
+            seats, licensed, self.licensed = dict.fromkeys(seats or ()), None, LicenseChangeLog()
+        missing = self._finish_logs(damaged)
         notes = self.gaps.copy()
         seats, licensed = seats or {}, licensed or {}
         calendar = CalendarAggregator(self._period)
@@ -226,6 +248,21 @@ class UsageReportBuilder:
             features,
             shares,
         )
+
+    def _finish_logs(self, damaged: int) -> int:
+        """Add the open checkouts and the gaps of all logs. Return the number of missing events."""
+        logs = self, *self._sites
+        for log in logs:
+            log._close_checkouts_with_lost_end()
+        for log in logs:
+            log._close_remaining_checkouts()
+        for site in self._sites:
+            self._offline_ms += site._offline_ms
+        self.gaps += merge_site_notes({site._site: site.gaps for site in self._sites})
+        if missing := sum(log._missing for log in logs) + damaged:
+            events = "up to 1 event is" if missing == 1 else f"up to {missing:,} events are"
+            self.gaps.insert(0, f"{events} missing in the log: more may have been in use")
+        return missing
 
     def _summarize_product_by_time(
         self,
@@ -356,11 +393,11 @@ class UsageReportBuilder:
     def _add_checkout(self, line: UsageEvent, start: int, end: int, waited_ms: int) -> int:
         """Add a checkout to the tables, and return the seats that it held last."""
         if line.product is None:
-            self.tables.add_checkout(line, start, end, waited_ms)
+            self.tables.add_checkout(line, start, end, waited_ms, self._site)
             return line.count
         steps = self._repricings.take_steps(line, self._begin_ms + start)
         relative = [(step.since_ms - self._begin_ms, step.units) for step in steps]
-        self.tables.add_priced_checkout(line, relative, end, waited_ms)
+        self.tables.add_priced_checkout(line, relative, end, waited_ms, self._site)
         return steps[-1].units
 
     def _close_checkouts_with_lost_end(self) -> None:
@@ -394,18 +431,14 @@ class UsageReportBuilder:
         return interruptions[first][1] if first < len(interruptions) else start
 
     def _close_remaining_checkouts(self) -> None:
-        """Add the checkouts that have no end event to the usage statistics.
-
-        Those that are still held count as in use until the end of the report's period.
-        """
-        self._close_checkouts_with_lost_end()
+        """Add the checkouts that are still held. They count until the end of the period."""
         for id, grant in self._held_checkouts.items():
             if id not in self._ended and self._feature in ("", grant.feature):
                 self._open.setdefault(id, grant)
                 if not grant.server:
                     self._offline.setdefault(id, self._ms_since_period_start(grant.time))
         for grant in self._open.values():
-            self._close_checkout(grant, self._period.length_ms)
+            self._close_checkout(grant, self._known_ms)
         self._open.clear()
 
     def _is_still_held(self, id: str, grant: UsageEvent) -> bool:

@@ -42,6 +42,7 @@ class Requester(NamedTuple):
     product: str = ""
     is_capped: bool = False
     """Whether the request was denied, or had to wait, because of the product's cap."""
+    site: str = ""
 
 
 class ProductIndex(NamedTuple):
@@ -152,10 +153,14 @@ class UsageTables:
         are the duration of the whole checkout, and whether it is lingering.
         """
 
-    def add_summary(self, summary: LogSummary, spanning: SpanningCheckouts) -> None:
+    def add_summary(self, summary: LogSummary, spanning: SpanningCheckouts, site: str = "") -> None:
         """Add the rows of the next summary in log order, with the ends of `spanning` checkouts."""
         tables = {"grants": summary.grants, "denials": summary.denials, "loops": summary.loops}
-        clients = zlib.decompress(summary.clients).splitlines()
+        lines = zlib.decompress(summary.clients)
+        if site:
+            requesters = [who._replace(site=site) for who in _decode_requesters(lines)]
+            lines = msgspec.json.Encoder().encode_lines(requesters)
+        clients = lines.splitlines()
         numbers = {
             "client": np.fromiter(map(self._clients.__getitem__, clients), np.int64),
             "reason": np.fromiter(map(self.reasons.__getitem__, summary.reasons), np.int64),
@@ -174,18 +179,20 @@ class UsageTables:
                 self._in_period += self._parts[self._next_part :]
             self._next_part = len(self._parts)
 
-    def add_checkout(self, grant: UsageEvent, start: int, end: int, wait_ms: int = 0) -> None:
+    def add_checkout(
+        self, grant: UsageEvent, start: int, end: int, wait_ms: int = 0, site: str = ""
+    ) -> None:
         """Add a checkout that was reconstructed by replaying events."""
-        client, is_request = self._add_client(grant), not grant.checkout.startswith(LINGERING)
+        client, is_request = self._add_client(grant, site), not grant.checkout.startswith(LINGERING)
         self._replayed[grant.feature].extend(
             (client, start, max(0, end - start), wait_ms, grant.count, True, is_request)
         )
 
     def add_priced_checkout(
-        self, grant: UsageEvent, steps: Sequence[tuple[int, int]], end: int, wait_ms: int
+        self, grant: UsageEvent, steps: Sequence[tuple[int, int]], end: int, wait_ms: int, site: str
     ) -> None:
         """Add a replayed checkout of a product. Each step is a time and the units from then on."""
-        client, is_lingering = self._add_client(grant), grant.checkout.startswith(LINGERING)
+        client, is_lingering = self._add_client(grant, site), grant.checkout.startswith(LINGERING)
         rows, start = self._steps[grant.feature], steps[0][0]
         whole = max(0, end - start), is_lingering
         # The request is the step in which the period begins, or else the first.
@@ -294,14 +301,17 @@ class UsageTables:
         inside = (loops.at >= 0) & (loops.at < self.length_ms)
         return self._select(Loops(*(column[inside] for column in loops)), product)
 
-    def _add_client(self, line: UsageEvent) -> int:
+    def _add_client(self, line: UsageEvent, site: str) -> int:
         """Register the feature and the client of a replayed checkout, and return the client."""
         who = line.client or _NOBODY
         self.features.add(line.feature)
         if line.product is None:
-            return self._clients[msgspec.json.encode((who.user, who.host, ""))]
+            plain = who.user, who.host, ""
+            return self._clients[
+                msgspec.json.encode(Requester(*plain, site=site) if site else plain)
+            ]
         self.products[line.feature].add(line.product.feature)
-        requester = Requester(who.user, who.host, "", line.product.feature, is_capped(line))
+        requester = Requester(who.user, who.host, "", line.product.feature, is_capped(line), site)
         return self._clients[msgspec.json.encode(requester)]
 
     def _select(self, rows: _Rows, product: str) -> _Rows:

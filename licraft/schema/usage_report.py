@@ -1,8 +1,11 @@
-"""Response bodies of `GET /v1/usage/report` and `GET /v1/usage/summaries`."""
+"""Response bodies of `GET /v1/usage/report`, `/v1/usage/summaries` and `/v1/usage/sites`."""
 
 from __future__ import annotations
 
 from msgspec import UNSET, Struct, UnsetType
+
+OWN_USAGE = "-"
+"""Stands for the parent's own checkouts where a site can be selected."""
 
 
 class ProductUsage(Struct):
@@ -64,6 +67,7 @@ class DeniedAsker(Struct):
     text: str
     help: str
     product: str | UnsetType = UNSET
+    site: str | UnsetType = UNSET
 
 
 class DeniedDays(Struct):
@@ -74,6 +78,18 @@ class DeniedDays(Struct):
     total: int
     askers: list[DeniedAsker]
     csv: str
+
+
+class SiteUsage(Struct):
+    """The usage of one feature at one site, or at the parent itself if `site` is empty."""
+
+    feature: str
+    site: str
+    peak: int
+    seat_hours: float
+    requests: int
+    denied: int
+    product: str | UnsetType = UNSET
 
 
 class UseSheet(Struct):
@@ -90,6 +106,9 @@ class UseSheet(Struct):
     csv: str = ""
     denials: DeniedDays | None = None
     products_csv: str | UnsetType = UNSET
+    sites: list[SiteUsage] | UnsetType = UNSET
+    sites_csv: str | UnsetType = UNSET
+    is_partial: bool | UnsetType = UNSET
 
 
 class Counting(Struct):
@@ -107,3 +126,15 @@ class UsageLogFile(Struct):
 
     file: str
     summary: bytes
+
+
+class SiteUsageLog(Struct):
+    """What a parent's server has of a site's usage log: the events from `begin` to `until`."""
+
+    site: str
+    begin: str | None = None
+    until: str | None = None
+    is_pruned: bool = False
+    is_removed: bool = False
+    is_late: bool = False
+    checkouts: bytes = b""

@@ -88,12 +88,14 @@ from licraft.server.sites.gateway import SiteGateway
 from licraft.server.sites.gathering import SeatGatherer
 from licraft.server.sites.leasing import SiteLeasing
 from licraft.server.sites.link import ParentLink
-from licraft.server.sites.messages import LeaseRequest, WatchRequest
+from licraft.server.sites.messages import LeaseRequest, UploadRequest, WatchRequest
 from licraft.server.sites.parent_client import ParentClient
 from licraft.server.sites.planner import LeasePlanner
 from licraft.server.sites.queueing import SiteQueue
+from licraft.server.sites.usage_upload import UsageReceiver, UsageUploader
 from licraft.server.sites.watches import SiteWatches
 from licraft.server.usage.backfill import UsageBackfill
+from licraft.server.usage.site_logs import SiteLogs
 from licraft.server.usage.usage_log import UsageLog
 
 
@@ -113,6 +115,7 @@ class EventComponents:
             names=config.usage_names,
         )
         self.usage_backfill = UsageBackfill(context, directory, self.usage_log.make_appender)
+        self.site_logs = SiteLogs(context, directory)
 
 
 class SeatComponents:
@@ -287,6 +290,7 @@ class SiteComponents:
         license_manager: LicenseManager,
         leased: LeasedSeats,
         clients: ClientComponents,
+        activity: EventComponents,
     ) -> None:
         self._context, self._lease = context, lease
         signer, responses, demand = clients.proof_signer, clients.responses, clients.demand
@@ -304,6 +308,13 @@ class SiteComponents:
         )
         self.watches = SiteWatches(context, lease, demand, catalogs, gateway)
         self.expirer = LeaseExpirer(context)
+        self._upload_client = client = ParentClient(context, signer)
+        client.connect = self.parent.open_transport
+        logs = activity.site_logs
+        self.uploader = UsageUploader(
+            context, client, activity.stream, activity.usage_log, logs.sender
+        )
+        self._uploads = UsageReceiver(context, responses, logs)
 
     def serve_lease(self, message: SiteMessage) -> Awaitable[SiteReply | Problem]:
         """Handle a site's request for a lease."""
@@ -313,6 +324,15 @@ class SiteComponents:
     def serve_watch(self, message: SiteMessage) -> Awaitable[SiteReply | Problem]:
         """Handle a site's long poll."""
         return self.gateway.serve("watch", message, WatchRequest, self.watches.watch)
+
+    def serve_usage(self, message: SiteMessage) -> Awaitable[SiteReply | Problem]:
+        """Handle an upload of a site's usage log."""
+        return self.gateway.serve("usage", message, UploadRequest, self._uploads.receive)
+
+    async def close(self) -> None:
+        """Close a site's connections to its parent."""
+        await self.parent.close()
+        await self._upload_client.close()
 
     def tick(self, status: EngineStatus) -> None:
         """Run the periodic work of a site or a parent. Other pools have none."""
@@ -324,6 +344,7 @@ class SiteComponents:
         if has_lease:
             self.leased.clock.tick()
         self.link.tick(leads=status.leads and has_lease)
+        self.uploader.tick(leads=status.leads and has_lease)
 
     def on_site_changed(self, event: SiteChanged) -> None:
         """React at once to new demand or a new lease, for which requests are waiting."""

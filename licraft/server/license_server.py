@@ -141,11 +141,14 @@ class LicenseServer:
         self.clients = clients = ClientComponents(
             context, lease, activity, seats, license_manager, leased, self._emit_waiting_event
         )
-        self.sites = SiteComponents(context, lease, grants, license_manager, leased, clients)
+        self.sites = SiteComponents(
+            context, lease, grants, license_manager, leased, clients, activity
+        )
         self.access_rules = rules = clients.access_rules
         self.admin = admin = AdminComponents(
             context, lease, self._time, activity, seats, license_manager, leased, clients
         )
+        self.sites.uploader.list_checkouts = admin.usage_reports.list_held_checkouts
 
         self.leader = LeaderDuties(context, lease, seats.lender)
         self._draining = ServerDrainer(
@@ -338,6 +341,7 @@ class LicenseServer:
         self.admin.notifier.tick(status)
         self.activity.usage_log.tick()
         self.activity.usage_backfill.tick(status)
+        self.activity.site_logs.tick(status)
         self.admin.history.tick()
         self.admin.queue.tick()
         self.admin.usage_reports.tick()
@@ -394,7 +398,7 @@ class LicenseServer:
         self._context.tasks.cancel_all()
         self.admin.usage_reports.close()
         self.proposer.close()
-        await self.sites.parent.close()
+        await self.sites.close()
         await self._time.close()
         await self.admin.audit_log.close()
         self.activity.denials.close()

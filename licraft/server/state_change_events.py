@@ -89,8 +89,12 @@ class ChangeEventEmitter:
                 how = "licensed" if self._context.state.uplink is None else "leased"
                 news = self._detect_license_changes() or _describe_seat_changes(changed, how)
                 news += self._detect_price_changes()
+                # Reports would take a site's leased seats for the license, and advise buying more.
+                is_leased = self._context.state.uplink is not None
                 for text in news if proposed else ():
-                    self._events.emit(EventKind.LICENSE, text, licensed=changed)
+                    self._events.emit(
+                        EventKind.LICENSE, text, licensed=None if is_leased else changed
+                    )
                     changed = {}
         if self._context.state.audit.count > self._audited:
             for record in (

@@ -14,7 +14,8 @@ const RETRY_MS = 3000;
  */
 export function useReport(query, attempt) {
   const [state, setState] = useState({});
-  const key = JSON.stringify([query, attempt, role.value, pool.value.license.sequence]);
+  const { license, parent } = pool.value; // A site's license changes with each lease.
+  const key = JSON.stringify([query, attempt, role.value, parent || license.sequence]);
   useEffect(() => {
     const caller = { gone: false };
     pollReport(query, caller, (update) => caller.gone || setState({ key, ...update }));

@@ -1,14 +1,15 @@
-// The tables of the Usage view: features, products and denials.
+// The tables of the Usage view: features, products, sites and denials.
 
 import { downloadFile, downloadJson } from "./download.js";
 import { formatCount, formatDate, formatNumber } from "./format.js";
 import { html, useState } from "./library.js";
 import { updateView, view, viewUrl } from "./router.js";
-import { byDay, denialReason, formatDateRange, hasForecast, shortAdvice } from "./usage-text.js";
+import { byDay, denialReason, formatDateRange, hasForecast, OWN_USAGE, shortAdvice } from "./usage-text.js";
 
 /** The number of rows shown at first, chosen to fit one printed page. Without a chart, more denials fit. */
 const FEATURE_ROWS = 10;
 const PRODUCT_ROWS = 6;
+const SITE_ROWS = 6;
 const DENIAL_ROWS = 6;
 const DENIAL_ROWS_WITHOUT_CHART = 14;
 
@@ -22,6 +23,8 @@ const numberColumn = (title, field, kind = "") => ({
   kind: `number ${kind}`,
   cell: (row) => (row[field] === null ? "–" : formatNumber(row[field])),
 });
+
+const formatFeature = ({ feature, product }) => (product ? html`${product} <small class="soft">${feature}</small>` : feature);
 
 /** The features, most urgent first. `onChoose` is called when the user selects one for the chart. */
 export function FeatureTable({ report, features, chosen, onChoose }) {
@@ -43,7 +46,7 @@ export function FeatureTable({ report, features, chosen, onChoose }) {
     numberColumn("Denied", "denied", "wide"),
     ...(hasForecast(report) ? [{ ...numberColumn("Next year", "next"), cell: next }] : []),
     { title: "Advice", field: "", kind: "verdict", cell: advice },
-  ];
+  ].filter(({ field }) => !report.is_partial || !["licensed", ""].includes(field));
   return html`<${ReportTable}
     title="Features"
     things="features"
@@ -54,10 +57,10 @@ export function FeatureTable({ report, features, chosen, onChoose }) {
     words=${(use) => [use.feature, ...(use.products ?? []).map((row) => row.product)].join("\n")}
     file=${["use", report]}
   >
-    <b>Licensed</b>: seats licensed today. <b>Peak demand</b>: the most seats in use, waited for or denied at
+    ${!report.is_partial && html`<b>Licensed</b>: seats licensed today. `}<b>Peak demand</b>: the most seats in use, waited for or denied at
     once; a wait is counted after it ends. <b>Needed</b>: the seats that would have served 99% of requests immediately${
       byDay(report) && report.steps.length <= 31 ? "" : " in the busiest month"
-    }. ${hasForecast(report) && html`<b>Next year</b>: needed seats plus a year of steady growth; parentheses mean too few requests to estimate growth. `}<b>Idle</b>: never used, even at the peak.
+    }. ${hasForecast(report) && html`<b>Next year</b>: needed seats plus a year of steady growth; parentheses mean too few requests to estimate growth. `}${!report.is_partial && html`<b>Idle</b>: never used, even at the peak.`}
   <//>`;
 }
 
@@ -100,18 +103,45 @@ export function ProductTable({ report, features }) {
   <//>`;
 }
 
+/** The usage at each site of a parent pool. A site's name leads to a report on only that site. */
+export function SiteTable({ report }) {
+  const { first, last, sites: rows, sites_csv: csv } = report;
+  if (!rows?.length) return null;
+  const link = ({ site }) => html`<a href=${viewUrl({ ...view.value, site: site || OWN_USAGE })}>${site || "(this pool)"}</a>`;
+  const columns = [
+    { title: "Site", field: "site", kind: "what", cell: link },
+    { title: "Feature", field: "feature", kind: "what", cell: formatFeature },
+    numberColumn("Peak", "peak"),
+    numberColumn("Seat-hours", "seat_hours", "wide"),
+    numberColumn("Requests", "requests", "wide"),
+    numberColumn("Denied", "denied"),
+  ];
+  return html`<${ReportTable}
+    title="Sites"
+    things="entries"
+    columns=${columns}
+    rows=${rows}
+    first=${SITE_ROWS}
+    searchLabel="Search sites and features"
+    words=${({ site, feature, product = "" }) => `${site}\n${feature}\n${product}`}
+    file=${["sites", { first, last, csv, sites: rows }]}
+  >
+    This usage is included in the features above. The sites' peaks may be at different times, so they can add up to
+    more than a feature's peak.
+  <//>`;
+}
+
 export function DenialTable({ denials, yesterday, roomy }) {
   const { total, askers, first, last } = denials;
   const left = total - askers.reduce((sum, asker) => sum + asker.times, 0);
   const at = (time) => `${first === last ? "" : `${formatDate(time.slice(0, 10))}, `}${time.slice(11, 16)}`;
   const when = (asker) => [...new Set([at(asker.first), at(asker.last)])].join(" to ");
-  const who = ({ user, host }) =>
-    html`${user || html`<span class="soft">unnamed</span>`} <small class="soft">${host}</small>`;
+  const who = ({ user, host, site }) =>
+    html`${user || html`<span class="soft">unnamed</span>`} <small class="soft">${site ? `${host} at ${site}` : host}</small>`;
   const reason = (asker) => html`${denialReason(asker)}<small class="soft">${asker.text}</small>`;
-  const what = ({ feature, product }) => (product ? html`${product} <small class="soft">${feature}</small>` : feature);
   const columns = [
     { title: "User", field: "user", kind: "who", cell: who },
-    { title: "Feature", field: "feature", kind: "who", cell: what },
+    { title: "Feature", field: "feature", kind: "who", cell: formatFeature },
     { title: "Reason", field: "reason", kind: "why", cell: reason },
     numberColumn("Count", "times"),
     { title: "Time", field: "first", kind: "when wide", cell: when },
@@ -123,7 +153,7 @@ export function DenialTable({ denials, yesterday, roomy }) {
     rows=${askers}
     first=${roomy ? DENIAL_ROWS_WITHOUT_CHART : DENIAL_ROWS}
     searchLabel="Search users, hosts and features"
-    words=${({ user, host, feature, product = "" }) => `${user}\n${host}\n${feature}\n${product}`}
+    words=${({ user, host, feature, product = "", site = "" }) => `${user}\n${host}\n${feature}\n${product}\n${site}`}
     file=${["denials", denials]}
   >
     ${total ? `${formatCount(total, "request was", "requests were")} denied.` : "No requests were denied."}
@@ -202,4 +232,4 @@ const fileName = (name, { first, last }) => `license-${name}-${first === last ? 
 const downloadCsv = (name, report) => downloadFile(`${fileName(name, report)}.csv`, "text/csv", "\ufeff", report.csv);
 
 /** Download the report as the API returns it, without the CSV and the denials, which are separate files. */
-const downloadReport = (name, { csv, products_csv, denials, ...report }) => downloadJson(fileName(name, report), report);
+const downloadReport = (name, { csv, products_csv, sites_csv, denials, ...report }) => downloadJson(fileName(name, report), report);

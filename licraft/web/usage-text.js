@@ -9,6 +9,9 @@ const DAY_MS = 86_400_000;
 const MAX_NAMES = 3;
 const MAX_NAME_CHARS = 30;
 
+/** Selects the parent's own checkouts instead of a site. */
+export const OWN_USAGE = "-";
+
 const REASONS = new Map([
   ["no_seats", "No seat was free"],
   ["cap_reached", "The product's cap was reached"],
@@ -63,6 +66,7 @@ export function shortAdvice(use) {
 export function headline(report, features) {
   if (!report.steps.length) return { rest: "No data for this period." };
   if (isShort(report)) return denialsHeadline(report.denials);
+  if (report.is_partial) return denialsHeadline({ total: features.reduce((sum, use) => sum + use.denied, 0) });
   const toBuy = features.filter((use) => use.buy);
   const short = features.filter(shortfall);
   const toPlan = hasForecast(report) ? features.filter(seatsToBuy) : [];
@@ -88,7 +92,7 @@ export function headline(report, features) {
 }
 
 /** Whether a report covers enough months for a forecast. */
-export const hasForecast = (report) => report.steps.length >= TREND_MONTHS && !byDay(report);
+export const hasForecast = (report) => !report.is_partial && report.steps.length >= TREND_MONTHS && !byDay(report);
 
 /** The seats needed next year, or null if there is too little data. */
 export const seatsNextYear = (use) => (use.buy === null || use.licensed === null ? null : use.enough + use.growth);

@@ -8,8 +8,8 @@ import { openSignInDialog } from "./signin.js";
 import { features as licensed, pool } from "./state.js";
 import { Chart } from "./usage-chart.js";
 import { useReport } from "./usage-report.js";
-import { DenialTable, FeatureTable, ProductTable } from "./usage-tables.js";
-import { byUrgency, forecastText, formatDateRange, headline, isShort, seatsNextYear } from "./usage-text.js";
+import { DenialTable, FeatureTable, ProductTable, SiteTable } from "./usage-tables.js";
+import { byUrgency, forecastText, formatDateRange, headline, isShort, OWN_USAGE, seatsNextYear } from "./usage-text.js";
 
 const SPANS = { yesterday: "Yesterday", "7d": "7 days", "30d": "30 days", "12m": "12 months", "18m": "18 months" };
 /** More notes about the usage log would not fit on one printed page. */
@@ -20,8 +20,9 @@ const LONG_HEADLINE_CHARS = 100;
 const withForecast = (use) => ({ ...use, next: seatsNextYear(use) });
 
 export function UsageView() {
-  const { first, last, span = "30d" } = view.value;
-  const query = first || last ? { ...(first && { from: first }), ...(last && { to: last }) } : { span };
+  const { first, last, span = "30d", site } = view.value;
+  const days = first || last ? { ...(first && { from: first }), ...(last && { to: last }) } : { span };
+  const query = { ...days, ...(site && { site }) };
   const [attempt, setAttempt] = useState(0);
   const state = useReport(query, attempt);
   const { report } = state;
@@ -32,6 +33,7 @@ export function UsageView() {
     <div class="use-say">
       <p class="printed"><b>${pool.value.shown_as || pool.value.pool}</b>: license usage</p>
       <h1 aria-live="polite" class=${`${bad}${rest}`.length > LONG_HEADLINE_CHARS && "lengthy"}>${bad && html`<span class="bad">${bad}</span> `}${rest}</h1>
+      ${site && html`<${SelectedSite} site=${site} />`}
       ${
         report
           ? html`<${Forecast} report=${report} features=${features} /><${ReportDetails} report=${report} />`
@@ -40,6 +42,13 @@ export function UsageView() {
     </div>
     ${report?.steps.length > 0 && html`<${ReportBody} report=${report} features=${features} span=${query.span} />`}
   </section>`;
+}
+
+function SelectedSite({ site }) {
+  return html`<p>
+    Only ${site === OWN_USAGE ? "the checkouts at this pool itself" : html`the site <b>${site}</b>`}.${" "}
+    <a class="unprinted" href=${viewUrl({ ...view.value, site: "" })}>Show all sites</a>
+  </p>`;
 }
 
 /** The toolbar: date range, and buttons to copy the link and to print. */
@@ -121,13 +130,14 @@ function ReportProgress({ counting, error, transient, again }) {
     return html`<p>They contain user names. <button onClick=${() => openSignInDialog()}>Sign in</button></p>`;
   }
   let why = error instanceof ApiError ? error.message : "The server is not responding";
-  if (error.status === 404) why = "This server runs an older release that does not support this view";
+  if (error.status === 404 && !view.value.site) why = "This server runs an older release that does not support this view";
   return html`<p>
     ${why}. ${transient ? "Retrying…" : error.status >= 500 && html`<button onClick=${again}>Try again</button>`}
   </p>`;
 }
 
 function Forecast({ report, features }) {
+  if (report.is_partial) return null;
   const message = forecastText(report, features);
   const ending = licensed.value.filter(({ expires_in_days: left }) => left !== null && left <= 365);
   const ends = ending.map(({ feature, expires }) => `${feature} (${formatDate(expires)})`);
@@ -173,5 +183,6 @@ function ReportBody({ report, features, span }) {
       html`<${FeatureTable} report=${report} features=${features} chosen=${chosen} onChoose=${show} />`
     }
     <${ProductTable} report=${report} features=${features} />
+    <${SiteTable} report=${report} />
     ${!isShort(report) && denials}`;
 }

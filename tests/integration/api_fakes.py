@@ -177,13 +177,13 @@ class FakeLicenseServer:
             denials=denials,
             usage_log=SimpleNamespace(
                 read=self.usage,
-                read_summaries=self._events,
+                read_summaries=lambda begin, _: self._events(begin),
                 read_file=lambda _, *bounds: self.usage(*bounds),
             ),
             usage_backfill=SimpleNamespace(restore_part=self.restore_usage),
         )
         self.sites = stub_component(
-            serve_lease=SiteReply,  serve_watch=SiteReply
+            serve_lease=SiteReply, serve_watch=SiteReply, serve_usage=SiteReply
         )
         self.read_barrier = SimpleNamespace(wait=lambda: asyncio.sleep(0))
         self.clients = SimpleNamespace(
@@ -203,7 +203,9 @@ class FakeLicenseServer:
             ),
             history=SimpleNamespace(recent_history=self.history),
             usage_reports=SimpleNamespace(
-                get_report=self.usage_report, get_statement=self.usage_report
+                get_report=self.usage_report,
+                get_statement=self.usage_report,
+                list_site_logs=lambda: self._events(""),
             ),
             backups=SimpleNamespace(create_backup=self.saved, restore=self.restore),
             pool_held=MagicMock(),
@@ -506,7 +508,7 @@ class FakeLicenseServer:
     ) -> Check:
         return Check(feature, count, granted=True, unused=count, waiting=0)
 
-    def usage(self, begin: str, end: str) -> AsyncIterator[bytes]:
+    def usage(self, begin: str, end: str, site: str = "") -> AsyncIterator[bytes]:
         return self._events(begin)
 
     async def queue(self, feature: str, id: str, limit: int) -> QueueList:

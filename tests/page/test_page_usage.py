@@ -3,6 +3,7 @@
 import csv
 import json
 import re
+import time
 from datetime import timedelta
 from pathlib import Path
 from unittest.mock import ANY
@@ -19,6 +20,7 @@ from support.synthetic_usage import (
 )
 
 from licraft.licensing.codes import make_code
+from licraft.server.usage.log_files import UsageFiles
 from page.browser import chromium, missing
 
 if reason := missing():
@@ -296,5 +298,28 @@ def test_products_show_what_the_units_are_needed_for(open_ui, tmp_path):
         assert [row["at_peak"] for row in csv.DictReader(text.splitlines())] == ["50", "42", "6"]
         assert violations(page) == []
         assert printed_pages(page) == 1
+    finally:
+        pool.close()
+
+
+def test_a_parent_shows_its_sites_and_can_select_one(open_ui, tmp_path):
+    pool = start_server_with_usage(tmp_path / "pool", year(10))
+    try:
+        usage = pool.directory / "data" / "alpha" / "usage"
+        (usage / "sites").mkdir()
+        UsageFiles(usage / "sites" / "lyon").append(list(year(10)))
+        status = {"progress": {"until_s": int(time.time()) - 1}}
+        (usage / "sites" / "lyon" / "status.json").write_text(json.dumps(status))
+        page = open_ui("#/use", at=pool)
+        expect(page.get_by_text("missing or late from site lyon")).to_be_visible(
+            timeout=REPORT_TIMEOUT_MS
+        )
+        own, lyon = rows(page, "Sites", 6)[:2]
+        assert (own[0], lyon) == ("(this pool)", ["lyon", *own[1:]])
+        assert violations(page) == []
+        page.get_by_role("link", name="lyon").first.click()
+        expect(page.locator(".use h1")).to_contain_text("were denied", timeout=REPORT_TIMEOUT_MS)
+        expect(page.get_by_role("button", name="Licensed")).to_have_count(0)
+        expect(page.get_by_role("link", name="Show all sites")).to_be_visible()
     finally:
         pool.close()

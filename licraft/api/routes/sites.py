@@ -160,6 +160,17 @@ ROUTES: tuple[Route, ...] = (
         responses={200: SiteReply},
         problems=SITE_PROBLEMS,
     ),
+    RouteWithBody(
+        name="site_usage",
+        method="POST",
+        path="/v1/site/usage",
+        access=AccessLevel.OPEN,
+        summary="Upload a part of a site's usage log. Only sites call this",
+        handler=lambda server, body, _: server.sites.serve_usage(body),
+        request=SiteMessage,
+        responses={200: SiteReply},
+        problems=SITE_PROBLEMS,
+    ),
 )
 
 _KEY, _SIGNATURE = "k" * 43, "s" * 86

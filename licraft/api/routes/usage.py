@@ -13,7 +13,8 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.events import PoolEvent
 from licraft.schema.history import History
 from licraft.schema.problems import Problem
-from licraft.schema.usage_report import Counting, UsageLogFile, UseSheet
+from licraft.schema.sites import SiteName
+from licraft.schema.usage_report import Counting, SiteUsageLog, UsageLogFile, UseSheet
 from licraft.schema.usage_statement import MONTH_PATTERN, SignedStatement
 from licraft.server.license_server import LicenseServer
 
@@ -27,13 +28,19 @@ _File = Annotated[str, Meta(min_length=1, max_length=256)]
 _Month = Annotated[str, Meta(pattern=MONTH_PATTERN)]
 _Hash = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$(?!\n)")]
 _Features = Annotated[str, Meta(min_length=1, max_length=4096)]
+_SiteOrOwn = Annotated[str, Meta(pattern=r"^(-|[A-Za-z0-9][A-Za-z0-9._-]{0,62})$(?!\n)")]
+
+_SITE = Parameter("site", "query", SiteName, "The log that this site has uploaded instead", "lyon")
 
 
 def _read_usage_log(
     server: LicenseServer, _: None, parameters: Mapping[str, str]
 ) -> AsyncIterator[bytes] | Problem:
     log, bounds = server.activity.usage_log, (parameters.get("from", ""), parameters.get("to", ""))
-    return log.read_file(parameters["file"], *bounds) if "file" in parameters else log.read(*bounds)
+    site = parameters.get("site", "")
+    if "file" in parameters:
+        return log.read_file(parameters["file"], *bounds, site)
+    return log.read(*bounds, site)
 
 
 ROUTES: tuple[Route, ...] = (
@@ -69,6 +76,7 @@ ROUTES: tuple[Route, ...] = (
                 "Only the events in this file, as named by `/v1/usage/summaries`",
                 "alpha/usage-000012-2026-11-21",
             ),
+            _SITE,
         ),
         media_type="application/x-ndjson",
     ),
@@ -79,11 +87,25 @@ ROUTES: tuple[Route, ...] = (
         access=AccessLevel.ADMIN,
         summary="Download the summaries of the usage log, one `UsageLogFile` per line",
         handler=lambda server, _, parameters: server.activity.usage_log.read_summaries(
-            parameters.get("from", "")
+            parameters.get("from", ""), parameters.get("site", "")
         ),
         responses={200: UsageLogFile},
         problems={},
-        parameters=(Parameter("from", "query", _Time, "Events from this time on", "2026-11-01"),),
+        parameters=(
+            Parameter("from", "query", _Time, "Events from this time on", "2026-11-01"),
+            _SITE,
+        ),
+        media_type="application/x-ndjson",
+    ),
+    Route(
+        name="usage_sites",
+        method="GET",
+        path="/v1/usage/sites",
+        access=AccessLevel.ADMIN,
+        summary="List the usage logs that sites have uploaded, one `SiteUsageLog` per line",
+        handler=lambda server, _, __: server.admin.usage_reports.list_site_logs(),
+        responses={200: SiteUsageLog},
+        problems={},
         media_type="application/x-ndjson",
     ),
     Route(
@@ -94,7 +116,11 @@ ROUTES: tuple[Route, ...] = (
         summary="Compare licensed seats with demand; 202 while the report is being computed",
         handler=lambda server, _, parameters: server.admin.usage_reports.get_report(parameters),
         responses={200: UseSheet, 202: Counting},
-        problems={429: (DenialCode.OVERLOADED,), 503: (DenialCode.DRAINING,)},
+        problems={
+            404: (DenialCode.NOT_FOUND,),
+            429: (DenialCode.OVERLOADED,),
+            503: (DenialCode.DRAINING,),
+        },
         parameters=(
             Parameter(
                 "span",
@@ -106,6 +132,7 @@ ROUTES: tuple[Route, ...] = (
             Parameter("from", "query", _Day, "The first day, instead of a span", "2026-10-01"),
             Parameter("to", "query", _Day, "The last day; today by default", "2026-10-31"),
             Parameter("zone", "query", _Zone, "The time zone of the days", "Europe/Berlin"),
+            Parameter("site", "query", _SiteOrOwn, "Only this site; `-` for the parent", "lyon"),
         ),
     ),
     Route(
@@ -116,7 +143,11 @@ ROUTES: tuple[Route, ...] = (
         summary="Get a month's signed usage statement; 202 while it is being computed",
         handler=lambda server, _, parameters: server.admin.usage_reports.get_statement(parameters),
         responses={200: SignedStatement, 202: Counting},
-        problems={429: (DenialCode.OVERLOADED,), 503: (DenialCode.DRAINING, DenialCode.NO_QUORUM)},
+        problems={
+            409: (DenialCode.INVALID_REQUEST,),
+            429: (DenialCode.OVERLOADED,),
+            503: (DenialCode.DRAINING, DenialCode.NO_QUORUM),
+        },
         parameters=(
             Parameter("month", "query", _Month, "The UTC month; last month by default", "2026-10"),
             Parameter("previous", "query", _Hash, "The previous statement's hash", "5f" * 32),
@@ -135,6 +166,23 @@ FIELD_DESCRIPTIONS = {
     "UseSheet.csv": "The features as CSV, with all columns of a usage report",
     "UseSheet.products_csv": "The products of all features as CSV; omitted if there are none",
     "UseSheet.denials": "Denials of a 7d span or given dates, else of yesterday; null if unknown",
+    "UseSheet.sites": "The usage by site; omitted if there are none, or one is selected",
+    "UseSheet.sites_csv": "The `sites` as CSV",
+    "UseSheet.is_partial": "True for one site's usage, which is not compared with the license",
+    "SiteUsage.site": "The site; empty for checkouts at the parent itself",
+    "SiteUsage.peak": "The most seats in use there at one time",
+    "SiteUsage.seat_hours": "Seats multiplied by hours of use",
+    "SiteUsage.requests": "The number of granted requests",
+    "SiteUsage.denied": "The number of denied requests",
+    "SiteUsage.product": "The product, if the row has only the units that were paid for it",
+    "SiteUsageLog.site": "The name of the site",
+    "SiteUsageLog.begin": "The time of the first event; null if there are none",
+    "SiteUsageLog.until": "The time up to which the log has been uploaded; null if it has not",
+    "SiteUsageLog.is_pruned": "Whether older events have been deleted",
+    "SiteUsageLog.is_removed": "Whether the site has been removed from the pool",
+    "SiteUsageLog.is_late": "Whether the site is out of contact, or over 15 minutes behind",
+    "SiteUsageLog.checkouts": "The open checkouts in an internal format, in Base64; may be empty",
+    "DeniedAsker.site": "The site that denied the requests; omitted for the pool's own denials",
     "FeatureNeed.licensed": "The seats licensed today; null if the feature has been removed",
     "FeatureNeed.peak": "The most seats in use at one time",
     "FeatureNeed.wanted": "Peak demand: the most seats in use, queued for or denied at one time",
@@ -204,6 +252,15 @@ FIELD_DESCRIPTIONS = {
 
 EXAMPLES: dict[str, Any] = {
     "UsageLogFile": {"file": "alpha/usage-000012-2026-11-21", "summary": ""},
+    "SiteUsageLog": {
+        "site": "lyon",
+        "begin": "2026-10-05T08:12:40.125000Z",
+        "until": "2026-11-21T11:58:20Z",
+        "is_pruned": False,
+        "is_removed": False,
+        "is_late": False,
+        "checkouts": "",
+    },
     "Counting": {"done": 0.4, "behind": 0},
     "SignedStatement": {
         "statement": {

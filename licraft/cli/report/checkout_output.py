@@ -48,6 +48,8 @@ def print_checkout_table(rows: Sequence[CheckoutRow]) -> None:
     if _has_products(rows):
         first = {name: COLUMNS[name] for name in ("FEATURE", "SEATS")}
         columns = {**first, "PRODUCT": _format_product, **columns}
+    if any(row.site for row in rows):
+        columns["SITE"] = lambda row: row.site or None
     if any(row.kind != "online" or row.reason or row.mean_seats is not None for row in rows):
         columns["NOTE"] = _format_note_column
     if len(rows) <= _BATCH_SIZE:
@@ -67,7 +69,7 @@ def print_checkout_table(rows: Sequence[CheckoutRow]) -> None:
 
 def print_checkout_csv(rows: Sequence[CheckoutRow]) -> None:
     """Print the rows as CSV, with the same fields as the JSON output."""
-    omitted = () if _has_products(rows) else _PRODUCT_FIELDS
+    omitted = _list_unused_fields(rows)
     fields = [name for name in CheckoutRow.__struct_fields__ if name not in omitted]
     click.echo(format_csv_row(fields).encode(), nl=False)
     for part in _split_into_batches(rows):
@@ -86,7 +88,7 @@ def print_checkout_json(report: CheckoutReport) -> None:
     for name in ("begin", "end", "missing", "notes"):
         click.echo(f'  "{name}": {json.dumps(getattr(report, name))},')
     click.echo('  "checkouts": [', nl=False)
-    omitted = () if _has_products(report.checkouts) else _PRODUCT_FIELDS
+    omitted = _list_unused_fields(report.checkouts)
     for number, part in enumerate(_split_into_batches(report.checkouts)):
         lines = ",".join(f"\n    {json.dumps(_row_to_dict(row, omitted))}" for row in part)
         click.echo(("," if number else "") + lines, nl=False)
@@ -99,6 +101,11 @@ def _split_into_batches(rows: Sequence[CheckoutRow]) -> Iterator[Sequence[Checko
 
 def _has_products(rows: Sequence[CheckoutRow]) -> bool:
     return any(row.product for row in rows)
+
+
+def _list_unused_fields(rows: Sequence[CheckoutRow]) -> tuple[str, ...]:
+    unused = () if _has_products(rows) else _PRODUCT_FIELDS
+    return unused if any(row.site for row in rows) else (*unused, "site")
 
 
 def _row_to_dict(row: CheckoutRow, omitted: Sequence[str]) -> dict[str, object]:

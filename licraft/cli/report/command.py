@@ -31,7 +31,7 @@ from licraft.util.user_host_matching import canonical_host_names, canonical_user
 
 if TYPE_CHECKING:
     from licraft.cli.report.user_groups import UserGroups
-    from licraft.reports.log_events import LoggedClient
+    from licraft.reports.group_usage import GroupingKey
     from licraft.reports.usage_model import FeatureUsage, MonthUsageRow, UsageReport, UsageRow
     from licraft.schema.usage_report import ProductUsage
 
@@ -77,6 +77,12 @@ _dir_option = click.option(
         "Read a copy of a server's `usage` directory instead of querying the pool; may be repeated."
     ),
 )
+_site_option = click.option(
+    "--site",
+    default="",
+    metavar="NAME",
+    help="At a parent pool: only this site, or with `-` only the parent's own checkouts.",
+)
 _csv_option = click.option("--csv", "as_csv", is_flag=True, help="Print CSV, for spreadsheets.")
 
 
@@ -103,14 +109,15 @@ report.add_command(statement)
 @click.option("--feature", help="Only this feature or product, in more detail.")
 @click.option(
     "--by",
-    type=click.Choice(["user", "host", "group", "hour", "month", "product"]),
-    help="Add a breakdown by user, host, group, hour of the day, month or product.",
+    type=click.Choice(["user", "host", "group", "hour", "month", "product", "site"]),
+    help="Add a breakdown by user, host, group, hour of the day, month, product or site.",
 )
 @click.option(
     "--groups",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
     help="For --by group: a file with lines `user: group` or `group: ann, bob`.",
 )
+@_site_option
 @_dir_option
 @_csv_option
 @click.option("--html", "as_html", is_flag=True, help="Print an HTML page for viewing or printing.")
@@ -122,6 +129,7 @@ def usage(
     feature: str | None,
     by: str | None,
     groups: Path | None,
+    site: str,
     folders: tuple[Path, ...],
     as_csv: bool,
     as_html: bool,
@@ -138,6 +146,7 @@ def usage(
     licraft report usage --token-file admin.token
     licraft report usage --from 2026-10-01 --to 2026-12-31 --feature cad --html > cad.html
     licraft report usage --by month
+    licraft report usage --by site
     licraft report usage --by user --csv > users.csv
     licraft report usage --dir backup/alpha/usage --dir backup/beta/usage
     """
@@ -154,8 +163,8 @@ def usage(
 
     members = UserGroups(groups, fetch_ldap_members) if groups else None
     names = _grouping_key(by, members)
-    found = _build_usage_report(pool, folders, first, last, feature or "", by or "", names)
-    if names and found.shares and not any(share.name for share in found.shares):
+    found = _build_usage_report(pool, folders, first, last, feature or "", by or "", names, site)
+    if names and by != "site" and found.shares and not any(share.name for share in found.shares):
         found.notes.append(
             f"{groups} matches no user in the usage log: add a line `user: group` for each user"
             if groups
@@ -205,6 +214,7 @@ def usage(
 )
 @click.option("--feature", help="Only this feature or product.")
 @click.option("--user", help="Only this user.")
+@_site_option
 @_dir_option
 @_csv_option
 @pool_options
@@ -215,6 +225,7 @@ def checkouts(
     last: PartialDateTime | None,
     feature: str | None,
     user: str | None,
+    site: str,
     folders: tuple[Path, ...],
     as_csv: bool,
 ) -> None:
@@ -236,7 +247,7 @@ def checkouts(
     if at and (first or last):
         raise click.UsageError("--at cannot be combined with --from or --to")
     found = list_checkouts(
-        pool, folders, CheckoutSelection(at, first, last, feature or "", user or "")
+        pool, folders, CheckoutSelection(at, first, last, feature or "", user or "", site)
     )
     if pool.as_json:
         checkout_output.print_checkout_json(found)
@@ -261,7 +272,8 @@ def _build_usage_report(
     last: date | None,
     feature: str,
     by: str,
-    name_of: Callable[[LoggedClient], str] | None,
+    name_of: GroupingKey | None,
+    site: str,
     product: str = "",
 ) -> UsageReport:
     """Read the usage log from the pool or from local directories, and compute the report.
@@ -282,6 +294,7 @@ def _build_usage_report(
         period_end,
         start_of_day,
     )
+    from licraft.reports.site_usage import describe_leased_seats, describe_missing_usage
     from licraft.reports.usage_report_builder import UsageReportBuilder
 
     now = datetime.now().astimezone()
@@ -294,6 +307,7 @@ def _build_usage_report(
         raise click.UsageError(f"--from {begin:%Y-%m-%d}: expected a day before {end:%Y-%m-%d}")
     if not folders:
         logs = fetch_logs_from_pool(pool, begin)
+    logs = logs.select_site(site)
     begun = floor_to_hour(logs.begin)
     if begun >= end:
         raise CommandError(f"the usage log begins on {begun:%Y-%m-%d}: give a later day with --to")
@@ -306,25 +320,31 @@ def _build_usage_report(
         usage.tables.products[counted].add(product)
     lines = UsageLogReader()
     run_with_progress(
-        takewhile(lambda _: not usage.is_feature_a_product, replay_logs(logs, usage, lines)), period
+        takewhile(
+            lambda _: not usage.is_feature_a_product, replay_logs(logs, period, usage, lines)
+        ),
+        period,
     )
     if usage.is_feature_a_product:
         del logs  # Close that download: a server sends only two at a time.
-        return _build_usage_report(pool, folders, first, last, "", by, name_of, feature)
-    found = usage.build_report(by, logs.seats, lines.damaged, logs.licensed)
+        return _build_usage_report(pool, folders, first, last, "", by, name_of, site, feature)
+    found = usage.build_report(
+        by, logs.seats, lines.damaged, logs.licensed, has_license=logs.has_license
+    )
+    found.notes += describe_missing_usage(logs.sites, period)
+    if logs.parent:
+        found.notes.append(describe_leased_seats(logs.parent))
+    if by == "site" and not (logs.sites or site):
+        found.notes.append("no breakdown by site: this pool has no sites")
     if feature and not found.features:
         raise UnknownFeature(f"{feature}: nobody has used it, and the pool does not have it")
     return found
 
 
-def _grouping_key(
-    by: str | None, groups: UserGroups | None
-) -> Callable[[LoggedClient], str] | None:
-    """Return a function that maps a holder to the user, host or group name to aggregate by."""
-    if by == "user":
-        return lambda who: who.user
-    if by == "host":
-        return lambda who: who.host
+def _grouping_key(by: str | None, groups: UserGroups | None) -> GroupingKey | None:
+    """Return a function that maps a holder to the user, host, group or site to aggregate by."""
+    if by in ("user", "host", "site"):
+        return attrgetter(by)
     if groups is None:
         return None
     return lambda who: groups.group_of(who.user)
@@ -403,7 +423,7 @@ def _print_feature_usage(use: FeatureUsage) -> None:
 
 
 def _print_breakdown(by: str, shares: list[UsageRow]) -> None:
-    """Print the usage by user, host, group or hour. A long table is plain even on a terminal."""
+    """Print the usage in a `by` breakdown. A long table is plain even on a terminal."""
     columns: Columns[UsageRow] = {
         "FEATURE": attrgetter("feature"),
         by.upper(): lambda share: share.name or "-",

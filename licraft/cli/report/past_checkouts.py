@@ -31,6 +31,7 @@ from licraft.reports.periods import (
     period_end,
     start_of_day,
 )
+from licraft.reports.site_usage import describe_missing_usage
 
 _SECOND = timedelta(seconds=1)
 _LOOK_BACK = timedelta(days=7)
@@ -41,9 +42,9 @@ this.
 
 @dataclass(frozen=True, slots=True)
 class CheckoutSelection:
-    """The options that select checkouts by time, feature and user.
+    """The options that select checkouts by time, feature, user and site.
 
-    An empty feature or user matches all.
+    An empty feature, user or site matches all.
     """
 
     at: PartialDateTime | None
@@ -51,6 +52,7 @@ class CheckoutSelection:
     last: PartialDateTime | None
     feature: str
     user: str
+    site: str = ""
 
     def resolve_period(self, now: datetime) -> ReportPeriod:
         """Return the time period that the report options select.
@@ -125,6 +127,7 @@ def _build_checkout_report(
     `is_whole` is false if only the recent part of the logs was fetched. Return None if that part is
     not enough for the report.
     """
+    logs = logs.select_site(selection.site)
     if logs.begin >= period.end:
         raise CommandError(
             f"the usage log begins at {_format_local_time(logs.begin)}: give a later time"
@@ -135,7 +138,7 @@ def _build_checkout_report(
     def is_enough() -> bool:
         return is_whole or not history.needs_earlier_events
 
-    steps = takewhile(lambda _: is_enough(), replay_logs(logs, history, lines))
+    steps = takewhile(lambda _: is_enough(), replay_logs(logs, period, history, lines))
     run_with_progress(steps, ReportPeriod(logs.begin, logs.end))
     found = history.build_report(logs.end, lines.damaged)
     feature = selection.feature
@@ -148,6 +151,7 @@ def _build_checkout_report(
         return None
     if is_unknown:
         raise UnknownFeature(f"{feature}: no such feature in the usage log or in the pool")
+    found.notes += describe_missing_usage(logs.sites, period)
     if logs.begin > period.begin:
         if selection.first is None:
             found.begin = logs.begin.astimezone().isoformat(timespec="seconds")

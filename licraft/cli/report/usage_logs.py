@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import gc
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,15 +21,17 @@ from licraft.errors import Denied, InvalidRequest, LicraftError, PoolUnavailable
 from licraft.reports.log_events import CurrentCheckouts, UsageLogReader
 from licraft.reports.log_summary import LogPart
 from licraft.reports.periods import ReportPeriod
+from licraft.reports.site_usage import list_first_events
 from licraft.schema.checkouts import AuthorizationList
-from licraft.schema.usage_report import UsageLogFile
+from licraft.schema.usage_report import OWN_USAGE, SiteUsageLog, UsageLogFile
 from licraft.server.usage.held_checkouts import collect_held_checkouts
+from licraft.util.clock import format_timestamp
 from licraft.util.value_parsing import relay_url
 
 if TYPE_CHECKING:
     from licraft.client import Client
-    from licraft.reports.log_replay import ReportBuilder
     from licraft.schema.offline import OfflineView
+    from licraft.server.usage.site_replay import CompanyReportBuilder
 
 _RESPONSE_TIMEOUT_S = 120.0
 """This is generous because a server sends its log to only two readers at a time while others
@@ -36,6 +39,7 @@ wait.
 """
 
 _CONNECT_TIMEOUT_S = 5.0
+_MAX_SITES_NAMED = 10
 _CHUNK_BYTES = 256 * 1024
 _TAIL_LINES = 100
 """The number of lines read from the end of a log, since the very last lines may be corrupt."""
@@ -49,6 +53,9 @@ class UsageLogs:
     checkouts. `seats` has the seats in service and `licensed` the licensed seats, both by feature.
     If there is only one log, `parts` may hold the same lines as `logs`, with summaries. `paid_with`
     has the counted features of each product in the license.
+
+    A parent also has the logs of its `sites`, which `read_site` reads by name. A site has the name
+    of its `parent`. `has_license` is false if the logs are only those of one site.
     """
 
     begin: datetime
@@ -59,14 +66,32 @@ class UsageLogs:
     licensed: Mapping[str, int] | None = None
     parts: Iterable[LogPart] | None = None
     paid_with: Mapping[str, list[str]] = field(default_factory=dict)
+    sites: Sequence[SiteUsageLog] = ()
+    read_site: Callable[[str], Iterable[LogPart]] = lambda _: ()
+    parent: str = ""
+    has_license: bool = True
+
+    def select_site(self, name: str) -> UsageLogs:
+        """Return only the log of one site, or the pool's own for `OWN_USAGE`, or all for ""."""
+        if not name:
+            return self
+        if name == OWN_USAGE:
+            return replace(self, sites=(), has_license=False)
+        if not (sites := [site for site in self.sites if site.site == name]):
+            known = ", ".join(site.site for site in self.sites[:_MAX_SITES_NAMED]) or "no sites"
+            more = ", ..." if self.sites[_MAX_SITES_NAMED:] else ""
+            raise CommandError(f"--site {name}: no such site; this pool has {known}{more}")
+        return replace(self, logs=[], parts=(), held=None, sites=sites, has_license=False)
 
 
 def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
     """Open the usage logs in copies of servers' `usage` directories."""
     from licraft.server.usage.log_files import UsageFiles, list_usage_files, read_time_range
     from licraft.server.usage.log_parts import read_log_parts
+    from licraft.server.usage.site_log_files import LATE_S, SITES, describe_site_logs
 
     times = []
+    copies: dict[str, tuple[SiteUsageLog, Path]] = {}
     logs: list[Iterable[bytes]] = []
     for directory in directories:
         found = directory if list_usage_files(directory) else directory / "usage"
@@ -85,9 +110,26 @@ def load_logs_from_directories(directories: Iterable[Path]) -> UsageLogs:
             )
         times += known
         logs.append(read_time_range(found, "", ""))
+        for site in describe_site_logs(found, 0, None):
+            if site.site not in copies or (site.until or "") > (copies[site.site][0].until or ""):
+                copies[site.site] = site, found / SITES / site.site
     # Several logs are merged event by event, because each may lack events that another one has.
     parts = read_log_parts(found) if len(logs) == 1 else None
-    return UsageLogs(min(times), max(times), logs, parts=parts)
+    sites = [site for site, _ in copies.values()]
+    for _, path in copies.values():
+        with suppress(OSError):  # The report notes a file that cannot be read.
+            times += first_and_last_event_times(b"\n".join(UsageFiles(path).read_last_lines(1)))
+    times += list_first_events(sites)
+    for site in sites:
+        site.is_late = (site.until or "") < format_timestamp(max(times).timestamp() - LATE_S)
+    return UsageLogs(
+        min(times),
+        max(times),
+        logs,
+        parts=parts,
+        sites=sites,
+        read_site=lambda name: read_log_parts(copies[name][1]),
+    )
 
 
 def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
@@ -103,11 +145,12 @@ def fetch_logs_from_pool(pool: PoolOptions, begin: datetime) -> UsageLogs:
     for feature in features:
         for product in feature.products or ():
             paid_with.setdefault(product.name, []).append(feature.feature)
-    logs = fetch_longest_log(pool.with_one_url_per_server(view), begin)
+    logs = fetch_longest_log(pool.with_one_url_per_server(view), begin, with_sites=True)
+    logs = replace(logs, parent=view.parent or "", has_license=not view.parent)
     return replace(logs, held=held, seats=seats, licensed=licensed, paid_with=paid_with)
 
 
-def fetch_longest_log(pool: PoolOptions, begin: datetime) -> UsageLogs:
+def fetch_longest_log(pool: PoolOptions, begin: datetime, *, with_sites: bool = False) -> UsageLogs:
     """Fetch the usage log since `begin`, from a server whose log reaches back furthest."""
     now = datetime.now(UTC)
     begun: dict[str, datetime] = {}
@@ -127,16 +170,29 @@ def fetch_longest_log(pool: PoolOptions, begin: datetime) -> UsageLogs:
     url = min(begun, key=begun.__getitem__)
     since = begin.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     log = _stream_log_lines(pool, url, since)
-    return UsageLogs(begun[url], now, [log], parts=_fetch_log_parts(pool, url, since))
+    sites = _fetch_site_logs(pool, url) if with_sites else []
+    return UsageLogs(
+        min([begun[url], *list_first_events(sites)]),
+        now,
+        [log],
+        parts=_fetch_log_parts(pool, url, since),
+        sites=sites,
+        read_site=lambda name: _fetch_log_parts(pool, url, since, name),
+    )
 
 
-def replay_logs(logs: UsageLogs, builder: ReportBuilder, reader: UsageLogReader) -> Iterator[float]:
+def replay_logs(
+    logs: UsageLogs, period: ReportPeriod, builder: CompanyReportBuilder, reader: UsageLogReader
+) -> Iterator[float]:
     """Pass the logs to `builder` step by step, and yield the Unix time that each step reaches."""
     from licraft.reports.log_replay import replay_events, replay_log
+    from licraft.server.usage.site_replay import replay_sites
 
     if logs.parts is not None:
-        return replay_log(logs.parts, reader, builder)
-    return replay_events(reader.read(logs.logs), builder)
+        yield from replay_log(logs.parts, reader, builder)
+    else:
+        yield from replay_events(reader.read(logs.logs), builder)
+    yield from replay_sites(logs.sites, logs.read_site, period, reader, builder)
 
 
 def run_with_progress(times: Iterable[float], period: ReportPeriod) -> None:
@@ -169,28 +225,42 @@ def _fetch_offline_checkouts(client: Client) -> list[OfflineView]:
         return []
 
 
-def _fetch_log_parts(pool: PoolOptions, url: str, begin: str) -> Iterator[LogPart]:
+def _fetch_site_logs(pool: PoolOptions, url: str) -> list[SiteUsageLog]:
+    decode = msgspec.json.Decoder(SiteUsageLog).decode_lines
+    try:
+        listing = _stream_lines(pool, url, "/v1/usage/sites", {})
+        return [site for lines in listing for site in decode(lines)]
+    except Denied as error:
+        if error.code != "not_found":
+            raise
+        return []  # Earlier releases have no sites.
+
+
+def _fetch_log_parts(pool: PoolOptions, url: str, begin: str, site: str = "") -> Iterator[LogPart]:
     """Download the summaries of one server's usage log. Events are downloaded only when read."""
     from licraft.server.usage.summary_files import decode_summary
 
     decode = msgspec.json.Decoder(UsageLogFile).decode_lines
+    query = {"from": begin, **({"site": site} if site else {})}
     try:
         # Finish this download before starting another: a server sends only two at a time.
-        listing = _stream_lines(pool, url, "/v1/usage/summaries", {"from": begin})
+        listing = _stream_lines(pool, url, "/v1/usage/summaries", query)
         files = [(f.file, decode_summary(f.summary)) for lines in listing for f in decode(lines)]
     except (LicraftError, msgspec.MsgspecError):
         files = []  # Earlier releases have no summaries. Any other error recurs below.
     if not any(stored for _, stored in files):
-        yield LogPart(_stream_log_lines(pool, url, begin))
+        yield LogPart(_stream_lines(pool, url, "/v1/usage", query))
         return
     for name, stored in files:
-        lines = _stream_file_lines(pool, url, begin, name)
+        lines = _stream_file_lines(pool, url, query, name)
         yield LogPart(lines, stored.summary, stored.damaged) if stored else LogPart(lines)
 
 
-def _stream_file_lines(pool: PoolOptions, url: str, begin: str, name: str) -> Iterator[bytes]:
+def _stream_file_lines(
+    pool: PoolOptions, url: str, query: dict[str, str], name: str
+) -> Iterator[bytes]:
     """Stream one log file. Its `name` begins with the name of its server."""
-    query = {"from": begin, "file": name}
+    query = {**query, "file": name}
     try:
         yield from _stream_lines(pool, url, "/v1/usage", query)
     except InvalidRequest:

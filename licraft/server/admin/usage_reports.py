@@ -13,7 +13,7 @@ import os
 import subprocess
 import sys
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, datetime, timedelta
@@ -25,13 +25,14 @@ import msgspec
 from licraft.core.command_outcomes import DenialCode
 from licraft.errors import ProposalError
 from licraft.licensing.statements import sign_statement
+from licraft.reports.log_events import CurrentCheckouts
 from licraft.reports.log_summary import SINGLE_THREADED_NUMPY
 from licraft.reports.periods import EARLIEST_DATE, default_first_day
 from licraft.schema.checkouts import AuthorizationList
 from licraft.schema.events import EventKind
 from licraft.schema.offline import OfflineList
 from licraft.schema.problems import Problem
-from licraft.schema.usage_report import Counting
+from licraft.schema.usage_report import OWN_USAGE, Counting
 from licraft.schema.usage_statement import (
     STATEMENT_VERSION,
     MonthlyUsage,
@@ -44,6 +45,8 @@ from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
+from licraft.server.sites.status import SiteState, find_site_state
+from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.report_jobs import (
     EXIT_OUT_OF_MEMORY,
     ReportDateRange,
@@ -51,6 +54,7 @@ from licraft.server.usage.report_jobs import (
     StatementJob,
     SummaryJob,
 )
+from licraft.server.usage.site_log_files import SITES, describe_site_logs, list_site_directories
 from licraft.server.usage.summary_files import (
     is_disk_nearly_full,
     list_unsummarized_files,
@@ -186,12 +190,41 @@ class UsageReportService:
         days = parse_date_range(parameters, self._context.clock.wall())
         if isinstance(days, Problem):
             return days
-        return await self._await_report((days, self._context.state.license.sequence))
+        state, site = self._context.state, parameters.get("site", "")
+        if (
+            site not in ("", OWN_USAGE, *state.sites)
+            and not (self._directory / SITES / site).is_dir()
+        ):
+            return Problem(404, DenialCode.NOT_FOUND, f"this pool has no site {site}", field="site")
+        # At a site, the sequence number changes with every change of the lease.
+        sequence = 0 if state.uplink else state.license.sequence
+        return await self._await_report((msgspec.structs.replace(days, site=site), sequence))
+
+    async def list_site_logs(self) -> AsyncIterator[bytes]:
+        """Yield a `SiteUsageLog` as a line of JSON for each site, including removed ones."""
+        now_s = self._context.clock.wall()
+        logs = describe_site_logs(self._directory, now_s, self._list_sites())
+        while (site := await asyncio.to_thread(next, logs, None)) is not None:
+            yield msgspec.json.encode(site) + b"\n"
+
+    def _list_sites(self) -> dict[str, bool]:
+        state = self._context.state
+        now_s = state.median_wall_clock_s
+        return {
+            name: find_site_state(state, site, now_s) is SiteState.CONNECTED
+            for name, site in state.sites.items()
+        }
 
     async def get_statement(
         self, parameters: Mapping[str, str]
     ) -> ReportResult | tuple[int, Counting]:
         """Return the signed usage statement for a `month`, or 202 while it is being computed."""
+        if (uplink := self._context.state.uplink) is not None:
+            detail = (
+                f"this pool is a site of {uplink.connection.parent} and has no license of its own: "
+                "write the statement there, where it includes all sites"
+            )
+            return Problem(409, DenialCode.INVALID_REQUEST, detail)
         # A server without a quorum may be missing the events of the others.
         if (problem := self._check_can_serve()) is not None:
             return problem
@@ -226,6 +259,11 @@ class UsageReportService:
         behind = self._pending_tasks().index(task)
         return 202, Counting(0.0 if behind else self._child.progress, behind)
 
+    async def list_held_checkouts(self) -> CurrentCheckouts | None:
+        """Return the pool's open checkouts, or None if they cannot all be listed."""
+        listed = await self._list_checkouts()
+        return collect_held_checkouts(listed, self._offline().seats) if listed else None
+
     def tick(self) -> None:
         """Start to bring the summaries of the usage log up to date, if that is due."""
         tasks = self._context.tasks
@@ -240,10 +278,13 @@ class UsageReportService:
         self._summary_child.kill()
 
     async def _update_summaries(self) -> None:
-        if self._retry_timer.start_if_due(self._context.now()):
-            self._failed_files.clear()
+        directories = [self._directory]
         try:
-            backlog = await asyncio.to_thread(self._tidy_and_list_backlog)
+            if self._retry_timer.start_if_due(self._context.now()):
+                self._failed_files.clear()
+                # There may be hundreds of these, so they are checked less often.
+                directories += await asyncio.to_thread(list_site_directories, self._directory)
+            backlog = await asyncio.to_thread(self._tidy_and_list_backlog, directories)
             if not backlog or self._pending_tasks():
                 return
             async with self._lock:
@@ -255,15 +296,16 @@ class UsageReportService:
             if status:
                 why = last[:200].decode(errors="replace") or f"status {status}"
                 log.error("cannot summarize the usage log, so reports are slower: %s", why)
-            left = await asyncio.to_thread(list_unsummarized_files, self._directory)
+            left = await asyncio.to_thread(_list_unsummarized, directories)
             self._failed_files.update(set(backlog).intersection(left))
         except OSError as fault:
             log.info("cannot summarize the usage log, will retry: %s", fault)
 
-    def _tidy_and_list_backlog(self) -> list[Path]:
+    def _tidy_and_list_backlog(self, directories: list[Path]) -> list[Path]:
         """Delete orphaned summaries, and return the log files to summarize now, newest first."""
-        remove_orphaned_summaries(self._directory)
-        missing = reversed(list_unsummarized_files(self._directory))
+        for directory in directories:
+            remove_orphaned_summaries(directory)
+        missing = _list_unsummarized(directories)
         backlog = [path for path in missing if path not in self._failed_files]
         size = sum(path.stat().st_size for path in backlog)
         is_large = size >= MIN_BACKLOG_BYTES or len(backlog) >= MIN_BACKLOG_FILES
@@ -346,6 +388,7 @@ class UsageReportService:
             [name for name in state.voters if name not in reachable],
             [(each.backup_s, each.restored_s) for each in state.instances if each.restored_s],
             bool(self._usage_log.alerts),
+            self._list_sites(),
         )
 
     def _sign_statement(
@@ -387,6 +430,8 @@ class UsageReportService:
             self._offline().seats,
             list(self._licenses),
             self._usage_log.problem_notes,
+            self._list_sites(),
+            context.state.uplink.connection.parent if context.state.uplink else "",
         )
 
     def _log_failure_and_build_error(self, why: str) -> Problem:
@@ -394,6 +439,10 @@ class UsageReportService:
         return Problem(
             500, DenialCode.INTERNAL, f"{self._context.name} cannot compute the report: {why}"
         )
+
+
+def _list_unsummarized(directories: list[Path]) -> list[Path]:
+    return [path for each in directories for path in reversed(list_unsummarized_files(each))]
 
 
 def parse_date_range(parameters: Mapping[str, str], now_s: float) -> ReportDateRange | Problem:

@@ -16,6 +16,7 @@ from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.sites import MAX_LEASE_S, SiteLimits
 from licraft.core.uplink import FeatureLease
 from licraft.schema.fields import Name, Waited
+from licraft.server.usage.log_transfer import CopyProgress, LogBatch
 
 _MAX_FEATURES = 10_000
 _MAX_CLASSES = 5000
@@ -135,6 +136,29 @@ class WatchAnswer(Struct, tag=True):
 
     short: list[str]
     should_renew: bool
+
+
+class UploadRequest(SiteRequest):
+    """The next `batch` of the site's usage log, after the answer that had this `token`.
+
+    `checkouts` replaces the list of the site's open checkouts, and is empty if that is unknown.
+    Without a batch, it only asks how far the upload has come. It then has a rising `number`, and
+    the `serial` of the latest `LeaseRequest`.
+    """
+
+    serial: _Number = 0
+    number: _Number = 0
+    token: _Digest = ""
+    batch: LogBatch | None = None
+    checkouts: bytes | None = None
+
+
+class UploadAnswer(Struct, tag=True):
+    """How much of the site's usage log the parent has, and whether it has a list of checkouts."""
+
+    token: str
+    progress: CopyProgress
+    has_checkouts: bool
 
 
 def limit_wishes(wishes: Iterable[Wish], room: int) -> Iterator[Wish]:

@@ -96,15 +96,19 @@ class ParentClient:
             raise ParentChanged("the parent pool has been restored")
         return answer
 
+    def open_transport(self, link: ParentConnection) -> ParentTransport:
+        """Return new connections to the parent. Raises ParentError."""
+        if self.connect is None:
+            raise ParentError("this server cannot connect to other pools")
+        return self.connect(link)
+
     def _get_transport(self, link: ParentConnection) -> ParentTransport:
         if self._open is not None and self._open[0] == link:
             return self._open[1]
-        if self.connect is None:
-            raise ParentError("this server cannot connect to other pools")
         if self._open is not None:
             self._context.tasks.start_detached(self._open[1].close())
         self._open = None
-        self._open = link, self.connect(link)
+        self._open = link, self.open_transport(link)
         return self._open[1]
 
     async def close(self) -> None:

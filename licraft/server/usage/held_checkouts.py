@@ -10,6 +10,7 @@ from datetime import datetime
 
 from msgspec import UnsetType
 
+from licraft.core.sites import SITE_ID_PREFIX
 from licraft.reports.log_events import CurrentCheckouts, LoggedClient, LoggedProduct, UsageEvent
 from licraft.schema.checkouts import AuthorizationList, FeatureCount
 from licraft.schema.offline import OfflineView
@@ -37,6 +38,7 @@ def collect_held_checkouts(
             product=_convert_product(a.product),
         )
         for a in listed.authorizations
+        if not a.id.startswith(SITE_ID_PREFIX)  # It gathers seats for a site.
     }
     for seats in offline:
         if not seats.written_off:

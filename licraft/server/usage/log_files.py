@@ -52,17 +52,19 @@ class UsageFiles:
         max_bytes: int = MAX_BYTES,
         *,
         daily: bool = False,
+        min_file_bytes: int = 0,
     ) -> None:
         """Set the size limits for rotating and deleting files.
 
         A new file is started after `file_bytes`, and the oldest files are deleted when the total
-        exceeds `max_bytes`.
+        exceeds `max_bytes`. Each file counts as at least `min_file_bytes`.
 
         With `daily`, a new file is also started each day, so that whole days can be deleted.
         """
         self._directory = directory
         self._file_bytes = file_bytes
         self._max_bytes = max_bytes
+        self._min_file_bytes = min_file_bytes
         self._daily = daily
         self._newest: Path | None = None
         self._complete_bytes = 0
@@ -132,7 +134,7 @@ class UsageFiles:
         self._complete_bytes = 0
         kept = self._file_bytes
         for path in reversed(files):
-            kept += path.stat().st_size
+            kept += max(path.stat().st_size, self._min_file_bytes)
             if kept > self._max_bytes:
                 _delete_with_summary(path)
             elif path.suffix != ".gz":
@@ -163,12 +165,14 @@ def first_event_time(directory: Path) -> str:
     return line_timestamp(next(filter(None, read_time_range(directory, "", "")), b""))
 
 
-def read_blocks(path: Path) -> Iterator[bytes]:
-    """Read a file in blocks of complete lines. Raises OSError if the file is unreadable or
-    corrupt.
+def read_blocks(path: Path, offset: int = 0) -> Iterator[bytes]:
+    """Read a file in blocks of complete lines, from an `offset` in its uncompressed content.
+
+    Raises OSError if the file is unreadable or corrupt.
     """
     try:
         with _open_log_file(path) as file:
+            file.seek(offset)
             yield from split_into_whole_line_chunks(iter(lambda: file.read(BLOCK_BYTES), b""))
     except (EOFError, zlib.error, gzip.BadGzipFile) as fault:
         raise OSError(errno.EIO, f"it is corrupt ({fault})", str(path)) from fault

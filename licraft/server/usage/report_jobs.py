@@ -27,6 +27,8 @@ class ReportDateRange(msgspec.Struct, frozen=True):
     zone: str
     denials_of: date | None
     """The single day for which denials are listed, or None to list the denials of all days."""
+    site: str = ""
+    """The only site to report on, or `OWN_USAGE`."""
 
 
 class ReportJob(msgspec.Struct, tag=True):
@@ -44,6 +46,10 @@ class ReportJob(msgspec.Struct, tag=True):
     """The latest license events, which reach the usage log only after a few seconds."""
     trouble: list[str]
     """Problems with the usage log. If there are any, the log may be missing the latest events."""
+    sites: dict[str, bool] = {}
+    """The pool's sites, and whether each is in contact."""
+    parent: str = ""
+    """The name of the parent pool, if this pool is a site."""
 
 
 class StatementJob(msgspec.Struct, tag=True):
@@ -61,6 +67,7 @@ class StatementJob(msgspec.Struct, tag=True):
     restores: list[tuple[int, int]]
     """For each restore of the pool: the time of the backup, and the time of the restore."""
     is_log_failing: bool
+    sites: dict[str, bool] = {}
 
 
 class SummaryJob(msgspec.Struct, tag=True):

@@ -15,23 +15,33 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
+from itertools import chain, islice
+from operator import attrgetter
 from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import msgspec
+from msgspec.structs import astuple, replace
 
 from licraft.reports.csv_report import render_product_csv, render_usage_csv
 from licraft.reports.denials import build_denial_report
 from licraft.reports.log_events import UsageLogReader
 from licraft.reports.log_replay import replay_log
 from licraft.reports.periods import ReportPeriod, floor_to_hour, period_end, start_of_day
+from licraft.reports.site_usage import (
+    describe_leased_seats,
+    describe_missing_usage,
+    list_first_events,
+)
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.reports.usage_summary import UsageSummaryBuilder
-from licraft.schema.usage_report import UseSheet
+from licraft.schema.usage_report import OWN_USAGE, SiteUsage, UseSheet
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.log_files import read_time_range
 from licraft.server.usage.log_parts import load_or_build_summary, read_log_parts
 from licraft.server.usage.report_jobs import EXIT_OUT_OF_MEMORY, ReportJob, StatementJob, SummaryJob
+from licraft.server.usage.site_log_files import SITES, describe_site_logs
+from licraft.server.usage.site_replay import replay_sites
 from licraft.server.usage.statement_usage import compute_monthly_usage
 from licraft.util.clock import format_timestamp
 
@@ -54,11 +64,13 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
         job.server, format_timestamp(job.now_s), zone_name, str(days.first), str(days.last), []
     )
     found.notes += job.trouble
-    earliest = next(UsageLogReader().read([read_time_range(folder, "", "")]), None)
-    if earliest is None:
+    sites = list(describe_site_logs(folder, job.now_s, job.sites))
+    firsts = list_first_events(sites)
+    firsts += (e.time for e in islice(UsageLogReader().read([read_time_range(folder, "", "")]), 1))
+    if not firsts:
         found.notes.append(f"{job.server} has no usage log yet")
         return found
-    begun = floor_to_hour(earliest.time, zone)
+    begun = floor_to_hour(min(firsts), zone)
     if begun > begin:
         found.notes.append(
             f"the usage log of {job.server} begins on {begun.day} {begun:%B %Y at %H:%M}: there "
@@ -68,18 +80,34 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
         return found
 
     period = ReportPeriod(max(begin, begun), end, zone)
-    usage = UsageReportBuilder(
-        period, held=collect_held_checkouts(job.listed, job.offline) if job.listed else None
-    )
+    has_own, by_site = days.site in ("", OWN_USAGE), bool(sites) and not days.site
+    sites = [site for site in sites if days.site in ("", site.site)]
+    held = collect_held_checkouts(job.listed, job.offline) if job.listed and has_own else None
+    usage = UsageReportBuilder(period, group_by=attrgetter("site") if by_site else None, held=held)
     denied = period
     if day := days.denials_of:
         denied = ReportPeriod(max(start_of_day(day, zone), begun), period_end(day, now, zone), zone)
-    log, begin_s = UsageLogReader(), period.begin.timestamp()
-    parts = read_log_parts(folder, format_timestamp(begin.timestamp()))
-    for reached_s in replay_log(parts, log, usage):
-        on_progress((reached_s - begin_s) / max(job.now_s - begin_s, 1.0))
+    log, begin_s, done = UsageLogReader(), period.begin.timestamp(), 0.0
+    since = format_timestamp(begin.timestamp())
+    for reached_s in chain(
+        replay_log(read_log_parts(folder, since) if has_own else (), log, usage),
+        replay_sites(
+            sites, lambda name: read_log_parts(folder / SITES / name, since), period, log, usage
+        ),
+    ):
+        done = max(done, (reached_s - begin_s) / max(job.now_s - begin_s, 1.0))
+        on_progress(done)
     usage.process_events(log.read([job.licenses]))
-    report = usage.build_report("", job.seats, log.damaged, job.licensed)
+    if job.parent or days.site:
+        found.is_partial = True
+        report = usage.build_report("", None, log.damaged, has_license=False)
+    else:
+        report = usage.build_report("", job.seats, log.damaged, job.licensed)
+    found.notes += [describe_leased_seats(job.parent)] if job.parent else []
+    found.notes += describe_missing_usage(sites, period)
+    if by_site:
+        found.sites = [SiteUsage(*astuple(row)) for row in report.shares]
+        found.sites_csv = render_usage_csv(replace(report, by="site"))
     sheet = UsageSummaryBuilder(period)
     found.notes += usage.gaps
     found.steps, found.features = (

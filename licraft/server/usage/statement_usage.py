@@ -10,11 +10,14 @@ from licraft.reports.log_events import UsageLogReader
 from licraft.reports.log_replay import replay_log
 from licraft.reports.metering import UsageMeter, make_gap
 from licraft.reports.periods import ReportPeriod
+from licraft.schema.usage_report import SiteUsageLog
 from licraft.schema.usage_statement import MonthlyUsage, add_months
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.log_files import find_missing_files, read_time_range
 from licraft.server.usage.log_parts import read_log_parts
 from licraft.server.usage.report_jobs import StatementJob
+from licraft.server.usage.site_log_files import SITES, describe_site_logs
+from licraft.server.usage.site_replay import decode_held
 
 
 def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None]) -> MonthlyUsage:
@@ -30,26 +33,11 @@ def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None
     held = collect_held_checkouts(job.listed, job.offline) if job.listed else None
     meter = UsageMeter(ReportPeriod(begin, end, UTC), held, heard)
 
-    events = UsageLogReader().read([read_time_range(folder, "", "")])
-    begun = next((line.time for line in events if line.id), now)
-    if begun > begin:
-        meter.declare_gap("no_log", begin, begun)
-    for before, after in find_missing_files(folder):
-        until = _start_of_day(after) + timedelta(days=1)
-        meter.declare_gap("log_file_missing", _start_of_day(before), until)
-
-    # A checkout that was lost with its server has only a grant, which may be months old.
-    reader, steps = UsageLogReader(), [(begun, 0)]
-    for reached_s in replay_log(read_log_parts(folder), reader, meter):
-        steps.append((datetime.fromtimestamp(reached_s, UTC), reader.damaged))
-        on_progress((reached_s - begun.timestamp()) / max((now - begun).total_seconds(), 1.0))
-    steps += [(now, reader.damaged)] * 2
-    # The reader decodes ahead, so a damaged line may belong to the next step.
-    for (since, known), (_, damaged), (until, _) in zip(steps, steps[1:], steps[2:], strict=False):
-        if damaged > known:
-            meter.declare_gap("log_damaged", since, until, damaged - known)
+    reached = _replay_with_gaps(folder, meter, begin, now, "no_log", on_progress)
     if job.is_log_failing:
-        meter.declare_gap("log_unwritable", steps[-3][0], now)
+        meter.declare_gap("log_unwritable", reached, now)
+    for site in describe_site_logs(folder, job.now_s, job.sites):
+        _add_site(folder / SITES / site.site, site, meter, ReportPeriod(begin, month_end, UTC), now)
 
     usage = meter.measure(now, job.licensed)
     if now < month_end:
@@ -65,6 +53,53 @@ def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None
             usage.gaps.append(make_gap("features_omitted", begin, end, omitted))
         usage.features = [use for use in usage.features if use.feature in job.features]
     return usage
+
+
+def _add_site(
+    folder: Path, site: SiteUsageLog, meter: UsageMeter, month: ReportPeriod, now: datetime
+) -> None:
+    """Add a site's usage to `meter`, and declare the time that the site has not uploaded."""
+    until = datetime.fromisoformat(site.until) if site.until else month.begin
+    if site.is_removed and until <= month.begin:
+        return
+    # A provisional statement tolerates the usual delay of uploads.
+    if until < month.end and (site.is_late or now >= month.end):
+        meter.declare_gap("site_not_uploaded", until, now)
+        now = until
+    if until > month.begin:
+        own = meter.create_site_meter(decode_held(site), now)
+        _replay_with_gaps(folder, own, month.begin, now, "site_no_log", lambda _: None)
+        own.finish(now)
+
+
+def _replay_with_gaps(
+    folder: Path,
+    meter: UsageMeter,
+    begin: datetime,
+    now: datetime,
+    no_log_kind: str,
+    on_progress: Callable[[float], None],
+) -> datetime:
+    """Pass a whole log to `meter`, declare the gaps in its files, and return where it ends."""
+    events = UsageLogReader().read([read_time_range(folder, "", "")])
+    begun = next((line.time for line in events if line.id), now)
+    if begun > begin:
+        meter.declare_gap(no_log_kind, begin, begun)
+    for before, after in find_missing_files(folder):
+        until = _start_of_day(after) + timedelta(days=1)
+        meter.declare_gap("log_file_missing", _start_of_day(before), until)
+
+    # A checkout that was lost with its server has only a grant, which may be months old.
+    reader, steps = UsageLogReader(), [(begun, 0)]
+    for reached_s in replay_log(read_log_parts(folder), reader, meter):
+        steps.append((datetime.fromtimestamp(reached_s, UTC), reader.damaged))
+        on_progress((reached_s - begun.timestamp()) / max((now - begun).total_seconds(), 1.0))
+    steps += [(now, reader.damaged)] * 2
+    # The reader decodes ahead, so a damaged line may belong to the next step.
+    for (since, known), (_, damaged), (until, _) in zip(steps, steps[1:], steps[2:], strict=False):
+        if damaged > known:
+            meter.declare_gap("log_damaged", since, until, damaged - known)
+    return steps[-3][0]
 
 
 def _start_of_day(day: str) -> datetime:

@@ -28,6 +28,7 @@ from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.usage.anonymize import EventAnonymizer
 from licraft.server.usage.log_files import UsageFiles, read_time_range, select_files
 from licraft.server.usage.repeated_checkouts import RepeatedCheckoutSummarizer
+from licraft.server.usage.site_log_files import SITES
 from licraft.server.usage.summary_files import export_summaries
 from licraft.system.task_error_logging import log_task_failure
 
@@ -137,19 +138,22 @@ class UsageLog:
             await self._write_new_events()
         await self._write_new_events(flush=True)
 
-    def read(self, begin: str, end: str) -> AsyncIterator[bytes]:
+    def read(self, begin: str, end: str, site: str = "") -> AsyncIterator[bytes]:
         """Yield the lines of the events from `begin` up to `end`, in batches.
 
         An empty timestamp means no bound. If `MAX_READERS` reads are in progress, this waits for
-        one of them to finish.
+        one of them to finish. With a `site`, this reads the copy of that site's log.
         """
-        return self._stream(read_time_range(self._directory, begin, end))
+        return self._stream(read_time_range(self._find_directory(site), begin, end))
 
-    def read_summaries(self, begin: str) -> AsyncIterator[bytes]:
+    def read_summaries(self, begin: str, site: str = "") -> AsyncIterator[bytes]:
         """Yield a `UsageLogFile` as a line of JSON for each file with events from `begin` on."""
-        return self._stream(export_summaries(self._directory, begin, f"{self._events.server}/"))
+        directory = self._find_directory(site)
+        return self._stream(export_summaries(directory, begin, f"{self._events.server}/"))
 
-    def read_file(self, name: str, begin: str, end: str) -> AsyncIterator[bytes] | Problem:
+    def read_file(
+        self, name: str, begin: str, end: str, site: str = ""
+    ) -> AsyncIterator[bytes] | Problem:
         """Like `read`, but only for one of the files that `read_summaries` has listed."""
         server, _, name = name.partition("/")
         if server != self._events.server:  # A load balancer may have picked another server.
@@ -157,8 +161,11 @@ class UsageLog:
                 f"the file belongs to the usage log of {server}: send the request to that server"
             )
             return Problem(400, DenialCode.INVALID_REQUEST, detail, field="file")
-        files = select_files(self._directory, begin, end)
+        files = select_files(self._find_directory(site), begin, end)
         return self._stream(block for file in files if file.name == name for block in file.read())
+
+    def _find_directory(self, site: str) -> Path:
+        return self._directory / SITES / site if site else self._directory
 
     async def flush(self) -> None:
         """Write the latest events now."""
