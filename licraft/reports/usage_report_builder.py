@@ -129,7 +129,8 @@ class UsageReportBuilder:
         The report must then be started again with `product`, because it needs the events of the
         counted features, which have been skipped.
         """
-        return any(self._feature in names for names in self.tables.products.values())
+        products = self.tables.products.values()
+        return bool(self._feature) and any(self._feature in names for names in products)
 
     def process_events(self, lines: Iterable[UsageEvent]) -> datetime | None:
         """Process events in approximate time order, and return the time of the last one."""
