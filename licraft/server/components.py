@@ -393,7 +393,7 @@ class AdminComponents:
         )
         self.health.add_alert_source(DegradationAlerts(context, lease.health).current_alerts)
         self.notifier = self.health.notifier
-        products = ProductViews(context, grants, license_manager)
+        products = ProductViews(context, grants, license_manager, leased)
         self.views = views = PoolViews(
             context,
             lease,

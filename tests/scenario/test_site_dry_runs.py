@@ -1,12 +1,14 @@
 """Dry runs and seat counts include the seats that a checkout would get from another pool."""
 
 import pytest
+from support.named_users import install, sign
 from support.sites import LEASE_S, Company, ask
 
 from licraft.cli.common.site_seats import count_seats_in_other_pools
 from licraft.schema.checkouts import Authorization
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
+from licraft.schema.sites import SiteLimitsBody, SiteSettings
 
 RENEWED_S = 20.0
 """Longer than the pause between two renewals of the test's lease."""
@@ -84,3 +86,31 @@ async def test_a_site_cannot_retire_leased_seats():
         changes = site.server("alpha").admin.changes
         refusal = await changes.add_or_retire_seats("cad", AllocationsRequest(-1))
         assert "`licraft site set lyon`" in refusal.detail
+
+
+async def test_a_product_is_counted_with_the_units_that_the_site_could_lease():
+    async with Company({}) as company:
+        codes = {"feature": "units", "count": 100}, {"paid_with": "units", "price": 10}
+        await install(company.parent, *(sign(company.parent, **each) for each in codes))
+        site = await company.add_site(cap=40)
+        assert (await check(site)).unused == 4
+        assert site.server("alpha").admin.views.get_feature("cad").deployed == 4
+        assert (await ask(site, 5)).detail.endswith("the site lyon may lease at most 40")
+
+
+async def test_a_prediction_counts_only_seats_of_the_requested_version():
+    async with Company({}) as company:
+        codes = {"count": 8, "version": "1"}, {"count": 3, "version": "2"}
+        await install(company.parent, *(sign(company.parent, **each) for each in codes))
+        site = await company.add_site()
+        assert [(await check(site, version=each)).unused for each in "12"] == [11, 3]
+
+
+async def test_restoring_the_settings_brings_back_a_sites_limits():
+    async with Company() as company:
+        await company.add_site(cap=4)
+        saved = await company.admin.backups.create_backup()
+        await company.admin.sites.set_limits("lyon", SiteSettings(None, {"cad": SiteLimitsBody(2)}))
+        done = await company.admin.settings_restorer.apply_settings(saved)
+        assert done.changes == ["site lyon, limits for cad: none (was: floor 2)"]
+        assert company.admin.site_views.get_site("lyon").limits == {}

@@ -106,7 +106,7 @@ def clarify_oversized_request(
             if view.leasable is not UNSET:  # What a site has leased so far is no limit.
                 there = max(there, view.leasable)
                 limit = f"this site can lease only {there} in total"
-            if count > there and not (view.prices and client.pool().site):
+            if count > there:
                 asked = f"{feature}: {count} requested, but {limit}"
                 reason = str(error) if view.prices else asked  # The server quotes the price.
                 denial = Denied(f"{reason}: request fewer seats", error.code, "exceeds_license")

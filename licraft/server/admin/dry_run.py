@@ -284,7 +284,8 @@ class CheckoutDryRun:
         free = max(0, left - seats.commuters + seats.leveled)
         is_explained = refusal is not None or denied.cause == SEATS_MOVING
         if not is_explained and free < count and isinstance(request, PaidRequest):
-            denied.detail = denied.summary = describe_shortage(request, seats, free)
+            denied.detail = describe_shortage(request, seats, free, self._answers.site)
+            denied.summary = denied.detail
         elif (
             not is_explained
             and left >= count

@@ -14,6 +14,7 @@ from licraft.schema.features import BorrowingView, FeatureView, ProductView
 from licraft.schema.fields import MAX_COUNT
 from licraft.server.checkout.responses import explain_code_status
 from licraft.server.context import ServerContext
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.grants import GrantManager
 from licraft.util.memoization import memoize_by
@@ -35,8 +36,13 @@ class ProductViews:
     """
 
     def __init__(
-        self, context: ServerContext, grants: GrantManager, licenses: LicenseManager
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        licenses: LicenseManager,
+        leased: LeasedSeats,
     ) -> None:
+        self._leased = leased
         self._context = context
         self._grants = grants
         self._licenses = licenses
@@ -87,9 +93,12 @@ class ProductViews:
             if seats is not None:
                 used = sum(self._grants.in_use(n).get(seats.feature, 0) for n in state.servers)
                 unused = seats.shown_in_service - seats.commuters - used
-                cap = price.cap or MAX_COUNT
+                units, cap = seats.entitled, price.cap or MAX_COUNT
+                if state.uplink is not None:
+                    units = max(units, self._leased.most_seats(seats.feature))
+                    unused += self._leased.count_obtainable(seats.feature)
                 is_unlimited |= seats.is_unlimited and price.cap is None
-                most = max(most, min(cap, _count_seats_for(price, seats.entitled)))
+                most = max(most, min(cap, _count_seats_for(price, units)))
                 more = max(more, min(cap - view.in_use, _count_seats_for(price, max(0, unused))))
         is_valid = status is CodeStatus.VALID
         return FeatureView(

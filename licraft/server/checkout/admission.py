@@ -401,7 +401,7 @@ class AdmissionController:
         """Make a denial say what a product costs, and how many units are free."""
         # The search for units has brought all that are unused to this server.
         free = seats.free + self._grants.grantable_seats(self._grants.queue(seats.feature))
-        text = describe_shortage(request, seats, free)
+        text = describe_shortage(request, seats, free, self._responses.site)
         if free >= request.count:
             text = describe_price(request)
             text += " and the free ones go to requests that are ahead in the queue"

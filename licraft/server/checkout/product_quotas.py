@@ -15,6 +15,7 @@ from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.paid_request import PaidRequest
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.license.terms import LicensedTerms
 
@@ -123,11 +124,14 @@ def _name_seats(feature: str, seats: int) -> str:
     return feature if seats == 1 else f"{feature} ({seats} seats)"
 
 
-def describe_shortage(request: PaidRequest, seats: FeatureSeats, free: int) -> str:
+def describe_shortage(
+    request: PaidRequest, seats: FeatureSeats, free: int, site: LeasedSeats | None
+) -> str:
     """Return what a request costs and what there is, as in `sim needs 25 units and 12 are free`."""
-    if request.count > seats.deployed:
+    if site is None and request.count > seats.deployed:
         return f"{describe_price(request)} and the pool has only {seats.deployed}"
-    return f"{describe_price(request)} and {free} {'is' if free == 1 else 'are'} free"
+    why = "" if site is None else site.explain_shortage(seats.feature, request.count)
+    return f"{describe_price(request)} and {free} {'is' if free == 1 else 'are'} free{why}"
 
 
 def restate_for_product(request: PaidRequest, problem: Problem) -> Problem:
