@@ -29,8 +29,9 @@ from licraft.reports.log_replay import SpanningCheckouts
 from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.repricing import RepricingLog
-from licraft.reports.site_usage import merge_site_notes
+from licraft.reports.site_usage import find_known_end, merge_site_notes
 from licraft.schema.events import LINGERING
+from licraft.schema.usage_report import SiteUsageLog
 from licraft.util.user_host_matching import matches_user
 
 _ENDS: dict[str, CheckoutStatus] = {
@@ -117,13 +118,11 @@ class CheckoutHistory:
         self._site = ""
         self._sites: list[tuple[CheckoutHistory, datetime | None]] = []
 
-    def add_site(
-        self, name: str, held: CurrentCheckouts | None, end: datetime | None
-    ) -> CheckoutHistory:
-        """Return the builder for a site's log. Its open checkouts count until `end`, if given."""
+    def add_site(self, log: SiteUsageLog, held: CurrentCheckouts | None) -> CheckoutHistory:
+        """Return the builder for a site's log, whose open checkouts are `held`, if known."""
         site = CheckoutHistory(self._period, self._feature, self._user, held)
-        site._site = name
-        self._sites.append((site, end))
+        site._site = log.site
+        self._sites.append((site, find_known_end(log)))
         return site
 
     @property

@@ -28,6 +28,8 @@ from licraft.reports.log_replay import SpanningCheckouts
 from licraft.reports.log_summary import LogSummary
 from licraft.reports.outages import Outage, OutageLog
 from licraft.reports.periods import ReportPeriod
+from licraft.reports.site_usage import find_outdated_features
+from licraft.schema.usage_report import SiteUsageLog
 from licraft.schema.usage_statement import (
     LicensedPeriod,
     MonthlyUsage,
@@ -99,14 +101,19 @@ class UsageMeter(CheckoutHistory):
         super().process_summary(summary, events, spanning)
         self._outages.advance(self._to_time(summary.last_ms - self._begin_ms))
 
-    def finish(self, now: datetime) -> None:
+    def finish(self, now: datetime, site: SiteUsageLog | None = None) -> None:
         """Add the checkouts and gaps that can be determined only at the end of the log."""
         self.build_report(now)  # This records the checkouts that have no end in the log.
         self._end_unreadable_part(now)
         outages = self._outages.list_outages()
+        grants = (each.source_event for each, _, status in self._deferred if status == "open")
+        ends = find_outdated_features(site, ((g.feature, g.count) for g in grants)) if site else {}
         for checkout, end, status in self._deferred:
             own = outages.get(checkout.servers[-1], []) if checkout.servers else []
-            self._add_span(checkout, self._find_last_use(checkout, end, status, own, now))
+            last = self._find_last_use(checkout, end, status, own, now)
+            if status == "open":
+                last = min(last, ends.get(checkout.source_event.feature, last))
+            self._add_span(checkout, last)
         for outage in (each for some in outages.values() for each in some):
             self.declare_gap("server_down", outage.begin, outage.end or now)
         for time in self._outages.removals:

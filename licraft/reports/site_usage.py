@@ -6,7 +6,7 @@ Server names and checkout IDs may therefore be the same at several sites.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime
 
@@ -20,6 +20,23 @@ _MAX_NOTES_PER_SITE = 5
 def find_known_end(site: SiteUsageLog) -> datetime | None:
     """Return the time at which a late site's open checkouts stop counting, or else None."""
     return datetime.fromisoformat(site.until) if site.is_late and site.until else None
+
+
+def find_outdated_features(
+    site: SiteUsageLog, open_seats: Iterable[tuple[str, int]]
+) -> dict[str, datetime]:
+    """Return the features whose open checkouts count only until the site's last upload.
+
+    If a site has leased fewer seats than seem to be in use, some checkouts have ended since then,
+    and another pool may be using their seats.
+    """
+    if site.until is None or not (site.is_late or site.leased is not None):
+        return {}
+    totals = Counter[str]()
+    for feature, count in open_seats:
+        totals[feature] += count
+    until, leased = datetime.fromisoformat(site.until), site.leased or {}
+    return {name: until for name, n in totals.items() if site.is_late or n > leased.get(name, 0)}
 
 
 def can_affect(site: SiteUsageLog, period: ReportPeriod) -> bool:

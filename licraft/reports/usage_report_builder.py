@@ -31,11 +31,11 @@ from licraft.reports.log_summary import LogSummary
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.product_usage import summarize_products
 from licraft.reports.repricing import RepricingLog
-from licraft.reports.site_usage import merge_site_notes
+from licraft.reports.site_usage import find_outdated_features, merge_site_notes
 from licraft.reports.summarizer import summarize_events, wait_ms
 from licraft.reports.usage_model import UsageReport, UsageRow
 from licraft.reports.usage_tables import Checkouts, UsageTables
-from licraft.schema.usage_report import ProductUsage
+from licraft.schema.usage_report import ProductUsage, SiteUsageLog
 
 _MAX_FEATURES_IN_NOTE = 5
 _LISTING_LAG = timedelta(seconds=5)
@@ -101,18 +101,13 @@ class UsageReportBuilder:
         """The report notes that describe gaps in the log."""
         self._site = ""
         self._sites: list[UsageReportBuilder] = []
-        self._known_ms = period.length_ms
-        """The time until which the checkouts that are still held count."""
+        self._site_log: SiteUsageLog | None = None
         self._add_held_products()
 
-    def add_site(
-        self, name: str, held: CurrentCheckouts | None, end: datetime | None
-    ) -> UsageReportBuilder:
-        """Return the builder for a site's log. Its open checkouts count until `end`, if given."""
+    def add_site(self, log: SiteUsageLog, held: CurrentCheckouts | None) -> UsageReportBuilder:
+        """Return the builder for a site's log, whose open checkouts are `held`, if known."""
         site = UsageReportBuilder(self._period, self._feature, held=held)
-        site._site, site.tables = name, self.tables
-        if end is not None:
-            site._known_ms = min(self._known_ms, self._ms_since_period_start(end))
+        site._site, site._site_log, site.tables = log.site, log, self.tables
         site._add_held_products()
         self._sites.append(site)
         return site
@@ -438,8 +433,12 @@ class UsageReportBuilder:
                 self._open.setdefault(id, grant)
                 if not grant.server:
                     self._offline.setdefault(id, self._ms_since_period_start(grant.time))
+        open_seats = ((grant.feature, grant.count) for grant in self._open.values())
+        ends = find_outdated_features(self._site_log, open_seats) if self._site_log else {}
         for grant in self._open.values():
-            self._close_checkout(grant, self._known_ms)
+            end = ends.get(grant.feature)
+            end_ms = self._period.length_ms if end is None else self._ms_since_period_start(end)
+            self._close_checkout(grant, end_ms)
         self._open.clear()
 
     def _is_still_held(self, id: str, grant: UsageEvent) -> bool:

@@ -137,4 +137,5 @@ class SiteUsageLog(Struct):
     is_pruned: bool = False
     is_removed: bool = False
     is_late: bool = False
+    leased: dict[str, int] | None = None
     checkouts: bytes = b""

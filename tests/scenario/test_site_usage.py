@@ -155,6 +155,19 @@ async def test_a_site_without_contact_is_noted_and_its_open_checkouts_stop_count
         assert "site_not_uploaded" not in {gap.kind for gap in (await get_statement(parent)).gaps}
 
 
+async def test_seats_that_move_faster_than_the_upload_are_not_counted_twice():
+    async with Company(servers=1) as company:
+        parent, lyon = company.parent, await company.add_site()
+        holder = await company.hold(lyon, 10, wait=5.0)
+        await parent.advance(UPLOADED_S)
+        lyon.server("alpha").sites.uploader.tick = lambda leads: None
+        await holder.check_in()
+        await company.hold(parent, 10, wait=5.0)
+        await parent.advance(3.0)
+        assert (await get_report(parent))["features"][0]["peak"] == 10
+        assert (await get_statement(parent)).features[0].peak_above == 0
+
+
 async def test_a_checkout_that_a_site_lost_in_a_reboot_does_not_stay_open():
     async with Company(servers=1) as company:
         parent, lyon = company.parent, await company.add_site(floor=4)

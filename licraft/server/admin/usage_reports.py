@@ -23,6 +23,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from licraft.core.command_outcomes import DenialCode
+from licraft.core.license import UNCOUNTED_SEATS
 from licraft.errors import ProposalError
 from licraft.licensing.statements import sign_statement
 from licraft.reports.log_events import CurrentCheckouts
@@ -45,7 +46,7 @@ from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
-from licraft.server.sites.status import SiteState, find_site_state
+from licraft.server.sites.status import SiteState, find_site_state, list_site_seats
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.report_jobs import (
     EXIT_OUT_OF_MEMORY,
@@ -207,11 +208,18 @@ class UsageReportService:
         while (site := await asyncio.to_thread(next, logs, None)) is not None:
             yield msgspec.json.encode(site) + b"\n"
 
-    def _list_sites(self) -> dict[str, bool]:
+    def _list_sites(self) -> dict[str, dict[str, int] | None]:
+        """Return each site's leased seats by feature, or None if it is out of contact."""
         state = self._context.state
-        now_s = state.median_wall_clock_s
+        now_s, features = state.median_wall_clock_s, state.table.features.values()
+        unlimited = {
+            seats.feature: UNCOUNTED_SEATS for seats in features if seats.has_unlimited_seats
+        }
         return {
-            name: find_site_state(state, site, now_s) is SiteState.CONNECTED
+            name: {feature: at.leased for feature, at in list_site_seats(state, site).items()}
+            | unlimited
+            if find_site_state(state, site, now_s) is SiteState.CONNECTED
+            else None
             for name, site in state.sites.items()
         }
 

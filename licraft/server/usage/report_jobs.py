@@ -46,8 +46,8 @@ class ReportJob(msgspec.Struct, tag=True):
     """The latest license events, which reach the usage log only after a few seconds."""
     trouble: list[str]
     """Problems with the usage log. If there are any, the log may be missing the latest events."""
-    sites: dict[str, bool] = {}
-    """The pool's sites, and whether each is in contact."""
+    sites: dict[str, dict[str, int] | None] = {}
+    """The pool's sites, each with its leased seats by feature, or None if it is out of contact."""
     parent: str = ""
     """The name of the parent pool, if this pool is a site."""
 
@@ -67,7 +67,7 @@ class StatementJob(msgspec.Struct, tag=True):
     restores: list[tuple[int, int]]
     """For each restore of the pool: the time of the backup, and the time of the restore."""
     is_log_failing: bool
-    sites: dict[str, bool] = {}
+    sites: dict[str, dict[str, int] | None] = {}
 
 
 class SummaryJob(msgspec.Struct, tag=True):

@@ -196,24 +196,25 @@ def list_site_directories(usage: Path) -> list[Path]:
 
 
 def describe_site_logs(
-    usage: Path, now_s: float, connected: Mapping[str, bool] | None
+    usage: Path, now_s: float, leased: Mapping[str, dict[str, int] | None] | None
 ) -> Iterator[SiteUsageLog]:
     """Describe the copies in a server's `usage` directory.
 
-    `connected` has the pool's sites, if they are known, and whether each is in contact.
+    `leased` has the pool's sites, if they are known, and the seats of those that are in contact.
     """
-    for name in sorted({*(path.name for path in list_site_directories(usage)), *(connected or ())}):
+    for name in sorted({*(path.name for path in list_site_directories(usage)), *(leased or ())}):
         directory = usage / SITES / name
         until_s, files = _read_status(directory).progress.until_s, list_usage_files(directory)
         begin = first_event_time(directory)
-        is_connected = connected is None or connected.get(name, False)
+        seats = None if leased is None else leased.get(name)
         yield SiteUsageLog(
             name,
             begin if TIME_PATTERN.fullmatch(begin) else None,
             format_timestamp(until_s) if until_s else None,
             is_pruned=bool(files) and not files[0].name.startswith("usage-000001-"),
-            is_removed=connected is not None and name not in connected,
-            is_late=until_s < now_s - LATE_S or not is_connected,
+            is_removed=leased is not None and name not in leased,
+            is_late=until_s < now_s - LATE_S or (leased is not None and seats is None),
+            leased=seats,
             checkouts=read_checkout_list(directory),
         )
 

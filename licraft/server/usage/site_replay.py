@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from datetime import datetime
 from typing import Protocol
 
 from licraft.reports.log_events import CurrentCheckouts, UsageLogReader
 from licraft.reports.log_replay import ReportBuilder, replay_log
 from licraft.reports.log_summary import LogPart
 from licraft.reports.periods import ReportPeriod
-from licraft.reports.site_usage import can_affect, find_known_end
+from licraft.reports.site_usage import can_affect
 from licraft.schema.usage_report import SiteUsageLog
 from licraft.server.usage.site_log_files import decode_checkouts
 
@@ -19,10 +18,8 @@ from licraft.server.usage.site_log_files import decode_checkouts
 class CompanyReportBuilder(ReportBuilder, Protocol):
     """A report that can include the logs of sites."""
 
-    def add_site(
-        self, name: str, held: CurrentCheckouts | None, end: datetime | None
-    ) -> ReportBuilder:
-        """Return the builder for a site's log. Its open checkouts count until `end`, if given."""
+    def add_site(self, log: SiteUsageLog, held: CurrentCheckouts | None) -> ReportBuilder:
+        """Return the builder for a site's log, whose open checkouts are `held`, if known."""
 
 
 def replay_sites(
@@ -35,7 +32,7 @@ def replay_sites(
     """Replay one site's log after another, and yield the Unix time that each step reaches."""
     for site in sites:
         if can_affect(site, period):
-            own = builder.add_site(site.site, decode_held(site), find_known_end(site))
+            own = builder.add_site(site, decode_held(site))
             yield from replay_log(read_parts(site.site), reader, own)
 
 

@@ -69,7 +69,7 @@ def _add_site(
     if until > month.begin:
         own = meter.create_site_meter(decode_held(site), now)
         _replay_with_gaps(folder, own, month.begin, now, "site_no_log", lambda _: None)
-        own.finish(now)
+        own.finish(now, site)
 
 
 def _replay_with_gaps(
