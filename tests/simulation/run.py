@@ -160,6 +160,7 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
                 if client.idle:
                     life.cancel()
             await _watched(asyncio.wait(lives), checker)
+            loop.look_s = 0.0  # Slow computing is a fault too: it can make a lease lapse.
             await _watched(settling.settle(), checker)
         finally:
             for task in (*lives, trouble, orders, notes, *sampling):

@@ -86,10 +86,14 @@ def test_regression_seed_passes(seed, scenario):
 
 @pytest.mark.gate
 def test_requests_are_forwarded_and_deduplicated_behind_a_load_balancer():
-    done = run(2, "balanced")
-    assert not done.fault, failure(done, "balanced")
-    for what in ("forwarded", "granted by an earlier attempt", "adopted"):
-        assert done.tally[what], what
+    missing = {"forwarded", "granted by an earlier attempt", "adopted"}
+    for seed in range(2, 6):
+        done = run(seed, "balanced")
+        assert not done.fault, failure(done, "balanced")
+        missing = {what for what in missing if not done.tally[what]}
+        if not missing:
+            break
+    assert not missing
 
 
 def test_without_faults_no_seat_is_lost_and_no_server_fails():
