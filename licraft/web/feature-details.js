@@ -107,7 +107,7 @@ function FeatureLicense({ name }) {
     <ul class="codes">
       ${codes.map(
         (code) => html`<li key=${code.id}>
-          ${describeCode(code, false)} ${code.status === "not_started" && `from ${formatDate(code.starts)} `}
+          ${describeCode(code, false)}${pool.value.site && " of a code"} ${code.status === "not_started" && `from ${formatDate(code.starts)} `}
           ${code.expires ? `until ${formatExpiry(code.expires)}` : "with no expiration"}
           <${CodeStatus} status=${code.status} />
           <small class="soft">Vendor ${code.vendor}, code ${code.id}</small>

@@ -12,6 +12,7 @@ from support.named_users import install, sign
 from support.sites import LEASE_S, TTL_S, Company, ask, back_up, restore
 
 from licraft.api.metrics import render_metrics
+from licraft.cli.common.pool_summary import format_pool_summary
 from licraft.core.site_commands import AddSite, RenewSite
 from licraft.schema.events import EventKind
 from licraft.schema.policies import PolicyRequest
@@ -118,7 +119,9 @@ async def test_both_ends_notify_of_an_outage_and_of_its_end():
                 alerts()[0]["site_lease_expiry"] == alerts()[1]["parent_lease_expiry"] == severity
             )
         assert states() == ("lease_ended",) * 2
-        assert admin_of(site).views.get_feature("cad").status == "expired"
+        views = admin_of(site).views
+        summary = format_pool_summary(views.pool_status(), views.list_features().features)
+        assert summary.endswith("has ended: no seats can be granted")
         link.is_cut = False
         await site.advance(30)
         assert (states(), alerts()) == (("connected",) * 2, ({}, {}))
@@ -253,3 +256,23 @@ async def test_a_site_does_not_warn_of_an_expiry_that_the_parent_has_renewed():
         await site.advance(2)
         assert not (await company.hold(site)).seat.expires
         assert admin_of(site).views.get_feature("cad").expires == str(later)
+
+
+async def test_the_parent_keeps_a_short_lease_no_longer_than_the_site_has_it():
+    async with Company() as company:
+        site = await company.add_site(lease=10, floor=2)
+        await site.advance(5)
+        assert company.admin.site_views.get_site("lyon").features[0].ends_in <= 10
+
+
+async def test_a_license_that_expires_is_not_reported_as_a_lost_contact():
+    async with Company({}) as company:
+        parent = company.parent
+        today = parent.server("alpha").state.pool_day
+        await install(parent, sign(parent, count=5))
+        site = await company.add_site()
+        await company.hold(site)
+        await install(parent, sign(parent, count=5, expires=today - timedelta(1)))
+        for _ in range(8):
+            await site.advance(1)
+            assert admin_of(site).site_views.get_parent().state == "connected"

@@ -170,6 +170,8 @@ def format_pool_summary(pool: PoolView, features: Sequence[FeatureView]) -> str:
         return f"No lease from the parent pool {pool.parent} yet: no seats can be granted"
     if not pool.license.sequence:
         return "No license is installed: no seats can be granted"
+    if pool.site and features and all(each.status == "expired" for each in features):
+        return f"The lease from the parent pool {pool.parent} has ended: no seats can be granted"
     if waited:
         more = sum(map(count_needed_seats, waited))
         names = join_names([f.feature for f in waited], 3)

@@ -45,6 +45,8 @@ def site_alerts(state: PoolState) -> Iterator[Concern]:
             replaced.append(name)
         if site.written_off_until_at_s > now_s:
             written_off.append(name)
+    for names in (silent, ending):  # The oldest first, so that a new outage resolves no alert.
+        names.sort(key=lambda name: state.sites[name].contact_at_s)
     yield from _withheld_seat_alerts(state)
     yield from _limit(state, ending, _describe_lease_end, "leases that are ending or have ended")
     yield from _limit(state, silent, _describe_silence, "no contact")
@@ -57,11 +59,7 @@ def site_alerts(state: PoolState) -> Iterator[Concern]:
 
 
 def _limit(state: PoolState, names: list[str], describe: _Describe, what: str) -> Iterator[Concern]:
-    """Yield an alert for the first sites, and one for the rest.
-
-    Those that have been silent for longest come first, so that a new outage resolves no alert.
-    """
-    names.sort(key=lambda name: (state.sites[name].contact_at_s, name))
+    """Yield an alert for each of the first sites, and one for the rest."""
     found = [describe(state, name, state.sites[name]) for name in names[:MAX_SITES_PER_ALERT]]
     yield from found
     if rest := names[MAX_SITES_PER_ALERT:]:

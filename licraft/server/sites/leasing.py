@@ -200,7 +200,7 @@ class SiteLeasing:
             return {"": site.longest_restored_lease_s}
         found = {"": 0}
         for lease in site.leases.values():
-            if lease.instance == instance:
+            if lease.instance == instance and lease.promised:  # The site does not know of others.
                 feature = lease.seat_class.feature
                 found[feature] = max(found.get(feature, 0), lease.length_s)
         return found

@@ -88,12 +88,10 @@ def find_parent_state(leased: LeasedSeats) -> ParentState:
     if age_s is None:
         return ParentState.CLOCK_UNKNOWN
     lengths = list_lease_lengths(uplink)
-    # Right after a renewal, a follower still has the age of the lease before it.
-    if age_s >= max(lengths) and (uplink.error or leased.clock.is_up_to_date):
-        return ParentState.LEASE_ENDED
     renew_s = renewal_interval_s(min(filter(None, [*lengths, uplink.length_s]), default=0))
-    is_silent = uplink.error or _is_overdue(age_s, renew_s)
-    return ParentState.NO_CONTACT if is_silent else ParentState.CONNECTED
+    if not uplink.error and not _is_overdue(age_s, renew_s):
+        return ParentState.CONNECTED
+    return ParentState.LEASE_ENDED if age_s >= max(lengths) else ParentState.NO_CONTACT
 
 
 def _is_overdue(silent_s: float, renew_s: int) -> bool:
