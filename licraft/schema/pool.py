@@ -22,7 +22,6 @@ Topic = Literal[
     "licenses",
     "seats",
     "policy",
-    "sites",
     "full",
     "denials",
     "overdraft",

@@ -23,7 +23,6 @@ export const TOPICS = new Map([
   ["licenses", ["License expiring or invalid", licenseAction]],
   ["seats", ["More seats in use than licensed", seatsLink]],
   ["policy", ["Policy problem", policyLink]],
-  ["sites", ["Site or parent pool out of contact", sitesLink]],
   ["full", ["Advice: feature often full", () => usageLink() || link("Show full features", { show: "full" })]],
   ["denials", ["Advice: denials rising", () => link("Show denials", { show: "denied", sort: "denied" })]],
   ["overdraft", ["Advice: overdraft in use", () => usageLink() || link("Show features", { sort: "used" })]],
@@ -51,6 +50,9 @@ function seatsLink({ about }) {
   return canAudit() && link("Open the audit log", { page: "log" });
 }
 
+/** Whether an alert is about a site or the parent pool. Such alerts have the topic `servers` or `seats`. */
+export const isAboutSites = ({ code = "" }) => /^(site_|parent_|more_sites$)/.test(code);
+
 function sitesLink({ about }) {
   if (pool.value.site) return link("Show the connection", { page: "sites" });
   return link(about ? `Open ${about}` : "Show sites", { page: "sites", of: about });
@@ -72,7 +74,7 @@ export const AlertList = ({ all, showAction = () => true }) =>
   html`<ul class="trouble">
     ${all.map(
       (alert) => html`<li class=${alert.kind} key=${alert.text}>
-        ${formatQuotesIn(formatDatesIn(alert.text))} ${showAction(alert) && TOPICS.get(alert.topic)?.[1](alert)}
+        ${formatQuotesIn(formatDatesIn(alert.text))} ${showAction(alert) && (isAboutSites(alert) ? sitesLink(alert) : TOPICS.get(alert.topic)?.[1](alert))}
       </li>`,
     )}
   </ul>`;

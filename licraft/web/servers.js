@@ -1,6 +1,6 @@
 // The Servers view: one server's state and alerts, its process controls and its log.
 
-import { AlertList, currentAlerts } from "./alerts.js";
+import { AlertList, currentAlerts, isAboutSites } from "./alerts.js";
 import { apiRequest, canChange } from "./api.js";
 import { ChangeForm, openDialog } from "./dialog.js";
 import { formatCount, formatDuration, formatNumber, formatTime } from "./format.js";
@@ -24,7 +24,7 @@ export function ServerView() {
   if (!server) return html`<h1 class="heading">The pool has no servers yet</h1>`;
   const { name, url } = server;
   const reachable = isReachable(server);
-  const own = ({ topic, about, code }) => about === name && topic !== "seats" && (topic !== "sites" || code === "lease_clock_unknown");
+  const own = (alert) => alert.about === name && alert.topic !== "seats" && !isAboutSites(alert);
   return html`<h1 class="heading">Server ${name}</h1>
     <nav class="filters" aria-label="Servers">
       ${servers.map(
