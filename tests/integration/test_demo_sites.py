@@ -42,9 +42,10 @@ def test_the_printed_commands_cut_and_restore_a_link(tmp_path):
     with run_demo(tmp_path, *options) as read_output:
         (url,) = re.findall(r"(?m)^  lyon +(\S+)$", read_output())
         cut, restore = re.findall(r"(?m)^  ((?:touch|rm) .*)$", read_output())
-        subprocess.run(cut, shell=True, check=True)
-        wait_for(lambda: "site lyon has no contact" in read_output(), READY_S, "the cut")
         with Client([url]) as lyon:
+            wait_for(lambda: lyon.feature("cad").deployed == 2, READY_S, "the site's floor")
+            subprocess.run(cut, shell=True, check=True)
+            wait_for(lambda: "site lyon has no contact" in read_output(), READY_S, "the cut")
             assert lyon.checkout("cad", 2, wait=READY_S).valid
             with pytest.raises(NoSeatsAvailable, match="no contact"):
                 lyon.checkout("cad")
@@ -68,7 +69,7 @@ def test_simulated_users_are_warned_and_the_sites_restart_from_the_directory(tmp
         assert set(re.findall(r"@(\S*)ws\d+ is warned", read_output())) == {"pune-"}
 
     with run_demo(tmp_path) as read_output, Client([sites["pune"]["url"]]) as pune:
-        assert "for 20 s at a time" in read_output()
+        assert "for 20s at a time" in read_output()
         assert pune.checkout("cad", 30, wait=READY_S).valid
 
 

@@ -7,7 +7,7 @@ from released.test_upgrade import PATIENCE_S
 from released.test_upgrade import pool as pool
 from released.test_upgrade import python as python
 
-pytestmark = pytest.mark.gate
+pytestmark = pytest.mark.soak
 
 
 @pytest.mark.parametrize("python", ["94bd2dce"], indirect=True)

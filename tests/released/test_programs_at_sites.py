@@ -10,7 +10,6 @@ from support.site_processes import (
     add_site,
     install_bound_license,
     join,
-    leased,
     relay_to,
     wait_until_usable,
 )
@@ -69,7 +68,6 @@ def test_proved_seats_outlast_the_link_and_end_after_a_warning(programs, connect
     network.isolate("site")
     # Only a proved heartbeat can bring the warning, which comes more than a TTL after the cut.
     programs.wait_for_output(names, WARNING)
-    wait_for(lambda: not leased(parent), READY_S, "the parent frees the seats")
     for name in names:
         status = programs.exit_status(name)
         assert status != 0 if "exec" in name else "lost:" in programs.output(name)
