@@ -5154,6 +5154,8 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
                             ? "the checkout has reached the time limit of the pool's policy"
                         : !strcmp(text, "released")
                             ? "its user released it with `licraft release` or in the web UI"
+                        : json_equals(json_member(result, "cause"), "site_lease")
+                            ? "the site's lease from its parent pool has ended"
                         : !strcmp(text, "not_licensed") ? "the license has expired"
                         : !strcmp(text, "unknown_feature")
                             ? "the pool has no license for this feature any more"

@@ -340,6 +340,7 @@ _DESCRIPTIONS_BY_TYPE = {
     ),
     "HeartbeatResult.server": "The server that holds the checkout now, or will hold it",
     "HeartbeatResult.code": "Why the seats were lost",
+    "HeartbeatResult.cause": "`site_lease` if the seats were lost because the site's lease ended",
     "OfflineRequest.seconds": "The duration of the checkout; if omitted, the default duration",
     "OfflineRequest.id": "An idempotency key: a retry returns the same seats",
     "OfflineRenewal.seconds": (

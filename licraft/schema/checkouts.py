@@ -196,6 +196,7 @@ class HeartbeatResult(Struct, omit_defaults=True):
     ends_in: float | None = None
     # The position in `proof.codes` of the license code that the seats now run under.
     license_code: int | None = None
+    cause: str | None = None
 
 
 HEARTBEAT_STATUSES = ("renewed", "adopted", "converted", "pending", "confirm", "lost")

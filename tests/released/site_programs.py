@@ -27,7 +27,7 @@ with Client(os.environ["LICRAFT_SERVERS"].split(","), vendor_key=key) as client:
     print("granted", flush=True)
     while seat.valid:
         time.sleep(0.1)  # The earliest releases have no callback for this.
-    print("lost:", seat.lost_reason, flush=True)
+    print("lost:", seat.lost_reason, getattr(seat, "lost_detail", ""), flush=True)
 """
 
 C = r"""

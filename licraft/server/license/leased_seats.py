@@ -187,7 +187,9 @@ class LeasedSeats:
             if left_s is None:
                 results[index] = HeartbeatResult(fields.id, "pending", retry_after=_RETRY_S)
             elif not left_s:
-                results[index] = HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
+                results[index] = HeartbeatResult(
+                    fields.id, "lost", code=DenialCode.NOT_LICENSED, cause=SITE_LEASE
+                )
             else:
                 result.ttl = _floor_to_ms(min(result.ttl, left_s))
                 self._warn_if_ending(result, fields.feature, left_s)
