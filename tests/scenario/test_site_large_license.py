@@ -28,3 +28,14 @@ async def test_a_lease_change_skips_other_features_and_has_the_effect_of_a_new_l
         for feature in ("cad", "sim"):
             expected = LicensedTerms(whole).groups(feature)
             assert server.license_manager.terms.groups(feature) == expected
+
+
+async def test_a_feature_that_rests_at_its_floor_is_reported_and_still_follows_demand():
+    async with Company({"cad": 20}) as company:
+        site = await company.add_site(floor=3)
+        await site.advance(15.0)
+        assert company.leased() == 3
+        holder = await company.hold(site, count=3)
+        await site.until(lambda: company.leased() > 3, "the threshold is passed", within_s=3.0)
+        await holder.check_in()
+        await site.until(lambda: company.leased() == 3, "the floor is reached", within_s=70.0)

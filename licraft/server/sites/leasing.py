@@ -145,7 +145,16 @@ class SiteLeasing:
     async def _gather_missing_seats(self, name: str, request: LeaseRequest) -> None:
         catalog, tasks = await self._catalogs.get(), self._context.tasks
         site = self._context.state.sites.get(name)
-        offers = self._plan_offers(site, request, catalog) if site else {}
+        if site is None:
+            return
+        held = list_held_seats(self._context.state, site, request.instance)
+        changed = {
+            feature: report
+            for feature, report in request.features.items()
+            if report.more or report.holds != {c.id: n for c, n in held.get(feature, {}).items()}
+        }
+        request = msgspec.structs.replace(request, features=changed)
+        offers = self._plan_offers(site, request, catalog)
         short = (
             (catalog.features[feature].classes, offer.missing)
             for feature, offer in offers.items()

@@ -51,7 +51,8 @@ _PAUSE_S = 0.05
 _FIRST_RETRY_S, _LAST_RETRY_S = 0.5, 10.0
 _LAST_ASK_AGAIN_S = 30.0
 _RETIRE_S = 0.5
-_REPLAN_S = 0.25
+_REPLAN_S, _REPLAN_PER_FEATURE_S = 0.25, 0.0005
+"""The pause between two plans while the log stands still. It is longer if planning costs more."""
 _EXCHANGE_TASK, _WATCH_TASK = "lease from the parent", "watch the parent"
 
 
@@ -74,7 +75,7 @@ class ParentLink:
         self._watch_numbers = count(1)
         self._is_leading = False
         self._planned: tuple[int, float] = 0, 0.0
-        """The log index and the time of the last plan."""
+        """The log index of the last plan, and when the next is due."""
         self._renew_at_s = self._not_before_s = 0.0
         self._renew_s = _LAST_RETRY_S
         self._failures = 0
@@ -101,10 +102,12 @@ class ParentLink:
             return
         is_due = now >= self._renew_at_s or self._answered != uplink.serial or not uplink.accepted
         is_watching = context.tasks.is_running((_WATCH_TASK, uplink.serial))
-        is_planned = self._planned[0] == context.state.index and now < self._planned[1] + _REPLAN_S
+        is_planned = self._planned[0] == context.state.index and now < self._planned[1]
         if is_watching and is_planned and not is_due:
             return
-        self._planned, plan = (context.state.index, now), self._planner.plan(self._short)
+        plan = self._planner.plan(self._short)
+        pause_s = _REPLAN_S + _REPLAN_PER_FEATURE_S * len(plan.reports)
+        self._planned = context.state.index, now + pause_s
         if is_due or self._has_changes(plan):
             context.tasks.start(self._try_exchange(plan), _EXCHANGE_TASK)
         elif not is_watching:

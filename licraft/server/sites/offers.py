@@ -55,6 +55,13 @@ def plan_offer(
     Seats that the site holds beyond those, after an expiry or a write-off, are only a wish, unless
     the site `is_believed` because the parent's own count comes from a backup.
     """
+    if len(held) == len(offered) == 1 and not (report.more or report.first):
+        # Most features in most requests are unchanged, and a request may list thousands.
+        ((own, count),) = held.items()
+        if count and own.id in offered and report.holds == report.keeps == {own.id: count}:
+            there = Counter(report.holds)
+            offer = trim_offer(state, there, there, offered, cap)
+            return Offer({own.id: own}, there, offer, [], must_wait=False)
     successors = {old.id: _find_successor(old, offered) for old in held}
     classes = {id: each.seat_class for id, each in offered.items()}
     classes |= {each.id: each for each in successors.values()}

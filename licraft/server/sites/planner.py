@@ -75,13 +75,31 @@ class LeasePlanner:
         for name, seats in state.table.features.items():
             feature = features.get(name, _NOT_OFFERED)
             # Leased seats that are out of service can come back without a word from the parent.
-            has_seats = seats.deployed or leases.get(name, _NO_LEASE).seats
-            if has_seats or feature.limits.floor or name in demand:
+            lease = leases.get(name, _NO_LEASE)
+            if lease.seats and name not in demand and self._is_idle(seats, feature, lease):
+                until_s = self._count_seconds_left(name, left_s[name])
+                plan.reports[name] = FeatureReport(lease.seats, lease.seats, left_s=until_s)
+            elif seats.deployed or lease.seats or feature.limits.floor or name in demand:
                 report = plan.reports[name] = self._report_holdings(seats, feature, left_s[name])
                 if not seats.is_unlimited or len(feature.classes) > 1:
                     self._plan_feature(plan, seats, feature, demand.get(name, {}), name in short)
                 report.in_use = min(report.in_use, sum(report.holds.values()))
         return plan
+
+    def _is_idle(self, seats: FeatureSeats, feature: LeasableFeature, lease: FeatureLease) -> bool:
+        """Return whether the site has exactly its floor, and uses none of it.
+
+        There is nothing to plan then. A floor for all features may put thousands in this state.
+        """
+        floor, trend = feature.limits.floor, self._trends.get(seats.feature)
+        return (
+            len(feature.classes) == 1
+            and lease.seats == lease.kept == {feature.classes[0].id: floor}
+            and 0 < seats.deployed == floor <= feature.most
+            and trend is not None
+            and (trend.leased, trend.least_in_use, trend.spare_since_s) == (floor, 0, math.inf)
+            and not self._count_in_use(seats, {})
+        )
 
     def _report_holdings(
         self, seats: FeatureSeats, feature: LeasableFeature, promised_s: int
@@ -95,9 +113,14 @@ class LeasePlanner:
             holds |= Counter(lease.kept)
         if ids and not seats.is_unlimited:
             holds[ids[0]] += max(0, min(seats.deployed, MAX_SEATS) - holds.total())
-        left_s = uplink.length_for(seats.feature) - (self._leased.clock.age_s() or 0.0)
-        left_s = min(MAX_LEASE_S, math.ceil(max(left_s, promised_s, state.longest_ttl_s)))
+        left_s = self._count_seconds_left(seats.feature, promised_s)
         return FeatureReport(dict(+holds), dict(+Counter(lease.seats)), left_s=left_s)
+
+    def _count_seconds_left(self, feature: str, promised_s: int) -> int:
+        """Return for how long the site may go on using a feature's seats without an answer."""
+        left_s = self._leased.uplink.length_for(feature) - (self._leased.clock.age_s() or 0.0)
+        longest_s = max(left_s, promised_s, self._context.state.longest_ttl_s)
+        return min(MAX_LEASE_S, math.ceil(longest_s))
 
     def _plan_feature(
         self,
