@@ -347,7 +347,10 @@ def _preview_policy(client: Client, text: str, read: Policy) -> PolicyPreview:
 
 def _fetch_parent_name(client: Client) -> str:
     """Return the name of the parent pool, or "" if the pool is not a site."""
-    return client.pool().parent or ""
+    try:
+        return client.pool().parent or ""
+    except ClientError:
+        return ""  # The name only improves a message. A site's servers refuse a policy anyway.
 
 
 def _print_policy_preview(found: PolicyPreview) -> None:

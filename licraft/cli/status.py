@@ -72,7 +72,7 @@ def print_status(pool: PoolOptions) -> None:
         more: dict[str, object] = {"features": features, "trouble": trouble, "concerns": found}
         if ends is not None:
             more["site_status"] = ends
-        print_json(msgspec.structs.asdict(seen) | more)
+        print_json(msgspec.to_builtins(seen) | more)
         return
     click.echo(wrap_to_terminal(format_pool_summary(seen, features)))
     license = "leased" if seen.site else seen.license.sequence or "none"

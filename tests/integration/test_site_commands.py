@@ -8,7 +8,10 @@ from support.processes import READY_S, wait_for
 from support.relays import Network
 from support.site_processes import leased, relay_to, wait_until_usable
 
+from licraft.licensing.keys import public_text
+
 pytest_plugins = ["support.pool_fixtures"]
+pytestmark = pytest.mark.gate
 
 
 def run(pool, command, status=0):
@@ -47,6 +50,14 @@ def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
     assert "no lease" in run(site, "site join lyon.site --parent-ca ca.crt --wait 0.3", 3)
     run(site, f"site join lyon.site --wait {READY_S}")
 
+    assert "vendor_keys: ok\n" in run(site, "server reload alpha")
+    # The parent's vendor key is in no file here, but has not been removed either.
+    log = site.directory / "alpha.log"
+    (site.directory / "vendor.pub").write_text(public_text(site.vendor.public))
+    wait_for(lambda: "`vendor_keys` have changed" in log.read_text(), READY_S, "the reload")
+    assert "keeping the previous vendor keys" not in log.read_text()
+    assert json.loads(run(site, "status --json"))["site_status"]["state"] == "connected"
+
     assert run(site, "free cad") == "6\n"
     assert "this site can lease only 6" in run(site, "exec cad -n 7 -- true", 1)
     assert "against the parent pool" in run(site, "license request", 2)
@@ -70,7 +81,6 @@ def test_a_site_is_managed_from_its_first_lease_to_its_removal(make_pool):
     assert "no sites" in run(parent, "site list")
 
 
-@pytest.mark.gate
 def test_both_ends_are_restored_from_backups(make_pool):
     parent, site = make_pool({"cad": 10}, servers=1), make_pool(servers=1)
     (parent.directory / "policy.txt").write_text("number: 1\nrules: [{deny: cad, for: eve}]\n")
