@@ -173,7 +173,7 @@ def write_off(pool: PoolOptions, name: str, earlier: bool, yes: bool) -> None:
     """Free the seats of a lost site before its lease ends (administrator).
 
     Do this only if the site's servers are destroyed, or will stay off. If they are only cut off,
-    they go on granting the seats until the lease ends, and more seats can be in use than are
+    they keep granting the seats until the lease ends, and more seats can be in use than are
     licensed. So can seats that the site gave out for offline use. Without a write-off, the seats
     come back by themselves at the end of the lease.
 
