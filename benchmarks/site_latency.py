@@ -9,7 +9,6 @@ Usage: python -m benchmarks.site_latency [--servers 3] [--checkouts 2000] [--run
 from __future__ import annotations
 
 import os
-import sys
 import tempfile
 import time
 from collections.abc import Iterator
@@ -119,7 +118,9 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=5, help="moves of seats between the sites")
     options = parser.parse_args()
     if os.geteuid():
-        sys.exit("this benchmark creates network namespaces: run it as root")
+        # Not an error, so that `make bench QUESTIONS=all` goes on.
+        print("skipped: this benchmark creates network namespaces, so run it as root")
+        return
     found = measure(options.servers, options.checkouts, options.runs)
     rows = [
         [name, str(ms.count), f"{ms.median:,.2f}", f"{ms.p99:,.2f}"] for name, ms in found.items()
