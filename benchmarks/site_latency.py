@@ -118,7 +118,7 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=5, help="moves of seats between the sites")
     options = parser.parse_args()
     if os.geteuid():
-        # Not an error, so that `make bench QUESTIONS=all` goes on.
+        # Not an error, so that `make bench QUESTIONS=all` continues.
         print("skipped: this benchmark creates network namespaces, so run it as root")
         return
     found = measure(options.servers, options.checkouts, options.runs)
