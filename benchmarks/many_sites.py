@@ -67,7 +67,7 @@ async def _measure_phase(pool: Cluster, counts: Counter[str], work: Awaitable[No
 
 async def _wait_until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(READY_WITHIN_S):
-        while not condition():
+        while not condition():  # noqa: ASYNC110 - it depends on hundreds of sites
             await asyncio.sleep(0.1)
 
 
@@ -93,7 +93,7 @@ async def _play(
         for site in sites:  # Sites that started together would also renew together.
             tasks.append(group.create_task(site.run()))
             await asyncio.sleep(seconds / len(sites))
-        await _wait_until(lambda: all(site.leased for site in sites))
+        await _wait_until(lambda: all(site.leased and site.has_uploaded for site in sites))
         phases[NORMAL] = await _measure_phase(pool, counts, asyncio.sleep(seconds))
         changing = _change_license(pool, sites, seats)
         phases[LICENSE_CHANGE] = await _measure_phase(pool, counts, changing)

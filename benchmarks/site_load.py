@@ -11,8 +11,10 @@ import math
 import random
 import secrets
 import time
+import zlib
 from collections import Counter
 from contextlib import suppress
+from datetime import UTC, datetime
 from typing import TypeVar
 
 import msgspec
@@ -21,6 +23,9 @@ from benchmarks.systems import FEATURE
 from licraft.core.borrowing import min_allocation_within_threshold
 from licraft.core.uplink import ParentConnection
 from licraft.daemon.parent_transport import HttpParentTransport
+from licraft.reports.log_events import CurrentCheckouts, UsageEvent
+from licraft.schema.checkouts import ClientInfo
+from licraft.schema.events import EventKind, PoolEvent
 from licraft.schema.sites import SiteFile, SiteMessage
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.sites.messages import (
@@ -29,6 +34,8 @@ from licraft.server.sites.messages import (
     LeaseRequest,
     SharedCatalog,
     SiteRequest,
+    UploadAnswer,
+    UploadRequest,
     WatchAnswer,
     WatchRequest,
     Wish,
@@ -38,6 +45,10 @@ from licraft.server.sites.messages import (
 )
 from licraft.server.sites.parent_client import ParentError, read_reply
 from licraft.server.sites.planner import SPARE_FOR_S
+from licraft.server.sites.usage_upload import IDLE_UPLOAD_S
+from licraft.server.usage.log_transfer import LogBatch, LogPosition
+from licraft.server.usage.site_log_files import encode_checkouts
+from licraft.util.clock import format_timestamp
 
 AnswerT = TypeVar("AnswerT", bound=msgspec.Struct)
 
@@ -47,6 +58,7 @@ SURGE = 1.5
 """How many times as many checkouts the users ask for during a shortage."""
 _SESSION_S = 3600.0
 _THRESHOLD = 0.8
+_UPLOAD_S = 30.0
 _HOLD_S, _SCARCE_HOLD_S = 2.5, 1.0
 _PAUSE_S, _RETRY_S, _TIMEOUT_S = 0.05, 1.0, 60.0
 
@@ -64,9 +76,12 @@ class SimulatedSite:
             file.site, file.parent, file.parent_key, certificate, (url,), ca
         )
         self._transport = HttpParentTransport(self._link)
+        self._upload_transport = HttpParentTransport(self._link)
         self._random, self._counts = random.Random(seed), counts
         self._instance, self._parent_instance = secrets.token_hex(6), ""
-        self._serial = 0
+        self._serial = self._event_number = 0
+        self.has_uploaded = False
+        self._unsent: list[PoolEvent] = []
         self.catalog = self._class = ""
         self.leased, self._in_use = 0, SEATS_IN_USE
         self._checkouts_per_s = SEATS_IN_USE / _SESSION_S
@@ -90,9 +105,11 @@ class SimulatedSite:
         try:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._change_demand())
+                tasks.create_task(self._upload_usage())
                 await self._follow_demand(tasks)
         finally:
             await self._transport.close()
+            await self._upload_transport.close()
 
     async def _change_demand(self) -> None:
         while True:
@@ -101,10 +118,12 @@ class SimulatedSite:
             self._wanted.append((time.monotonic(), self._count_wanted_seats()))
             if self._random.random() * rate < self._checkouts_per_s:
                 self._counts["checkouts"] += 1
+                self._unsent.append(self._make_event(EventKind.GRANTED))
                 hold_s = _SCARCE_HOLD_S if self._is_scarce else _HOLD_S
                 self._held.append(time.monotonic() + hold_s)
             else:
                 self._in_use -= 1
+                self._unsent.append(self._make_event(EventKind.RETURNED))
             self._changed.set()
 
     def _count_wanted_seats(self) -> int:
@@ -117,6 +136,7 @@ class SimulatedSite:
             now = time.monotonic()
             granted = max(0, min(len(self._held), self.leased - self._in_use))
             self._in_use += granted
+            self._counts["denials"] += sum(until_s <= now for until_s in self._held[granted:])
             self._held = [until_s for until_s in self._held[granted:] if until_s > now]
             self._wanted = [row for row in self._wanted if row[0] > now - SPARE_FOR_S]
             wanted = self._count_wanted_seats()
@@ -179,14 +199,55 @@ class SimulatedSite:
                     self._renew_at_s = 0.0
                     return
 
+    def _make_event(self, kind: EventKind) -> PoolEvent:
+        self._event_number += 1
+        id, user = f"alpha.1.{self._event_number}", f"user{self._random.randrange(250)}"
+        return PoolEvent(
+            id,
+            format_timestamp(time.time()),
+            kind,
+            "alpha",
+            f"{user} on {user}-pc: 1 of {FEATURE} {kind}",
+            FEATURE,
+            1,
+            id,
+            ClientInfo(secrets.token_hex(8), user, f"{user}-pc"),
+        )
+
+    def _list_checkouts(self) -> bytes:
+        events = [self._make_event(EventKind.GRANTED) for _ in range(self._in_use)]
+        lines = msgspec.json.decode(msgspec.json.encode(events), type=list[UsageEvent])
+        held = CurrentCheckouts({"alpha": datetime.now(UTC)}, {each.id: each for each in lines})
+        return encode_checkouts(held, names=True)
+
+    async def _upload_usage(self) -> None:
+        """Upload the new events at regular intervals, and now and then the open checkouts."""
+        answer = None
+        while True:
+            await asyncio.sleep(_UPLOAD_S if answer else _RETRY_S)
+            events, self._unsent = self._unsent, []
+            lines = b"".join(msgspec.json.encode(event) + b"\n" for event in events)
+            position = LogPosition(self._instance, "usage", self._event_number)
+            batch = LogBatch(zlib.compress(lines), position, int(time.time()), is_last=True)
+            is_listing = self._random.random() < _UPLOAD_S / IDLE_UPLOAD_S
+            try:
+                answer = answer or await self._call("usage", UploadRequest(), UploadAnswer)
+                checkouts = self._list_checkouts() if is_listing else None
+                request = UploadRequest(answer.token, batch, checkouts)
+                answer = await self._call("usage", request, UploadAnswer)
+                self.has_uploaded = True
+            except ParentError:
+                answer = None
+
     async def _call(self, kind: str, request: SiteRequest, answer_type: type[AnswerT]) -> AnswerT:
         link, self._counts[kind] = self._link, self._counts[kind] + 1
         request.instance, request.parent_instance = self._instance, self._parent_instance
         body = msgspec.json.encode(request).decode()
         signature = self._key.sign(request_text(kind, link.parent_key, link.site, body))
         message = SiteMessage(link.site, self._key.public, link.certificate, body, signature)
+        transport = self._upload_transport if kind == "usage" else self._transport
         try:
-            response = await self._transport.post(
+            response = await transport.post(
                 link.urls[0], f"/v1/site/{kind}", msgspec.json.encode(message), _TIMEOUT_S
             )
             answer = read_reply(*response, link.parent_key, signature, answer_type)

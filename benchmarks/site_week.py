@@ -29,6 +29,7 @@ from benchmarks.office_demand import (
 from benchmarks.reporting import make_argument_parser, report_results
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.sites import SiteLimitsBody
+from licraft.server.sites.usage_upload import UsageUploader
 from licraft.testing import InProcessPool, SiteLink, run_virtual
 
 TARGET, SAVING = 0.99, 0.25
@@ -78,7 +79,7 @@ class _Office(InProcessPool):
                 await self.advance(_BUSY_TICK_S)
 
     def tick_soon(self) -> None:
-        """Review the site's lease in a moment. While there are requests, tick as usual."""
+        """Review the demand and the lease in a moment. While there are requests, tick as usual."""
         if not self._is_tick_scheduled:
             self._is_tick_scheduled = True
             asyncio.get_running_loop().call_later(_BUSY_TICK_S, self._tick)
@@ -89,6 +90,7 @@ class _Office(InProcessPool):
             self.server(_SERVER).tick()
             self.tick_soon()
         elif self.running:
+            self.server(_SERVER).clients.demand.tick()
             self.server(_SERVER).sites.tick(self.engine(_SERVER).status())
 
 
@@ -161,6 +163,8 @@ def simulate(
     with ExitStack() as stack:
         for name in () if default_timers else _KEEPALIVE_TIMERS:
             stack.enter_context(patch(name, _KEEPALIVE_S))
+        if not default_timers:
+            stack.enter_context(patch.object(UsageUploader, "tick", lambda *_, **__: None))
         return run_virtual(_play(sessions, seats, floor, default_timers=default_timers))
 
 

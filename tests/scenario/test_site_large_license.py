@@ -2,9 +2,10 @@
 
 from copy import deepcopy
 
+from support.sites import Company
+
 from licraft.core.rules import licenses
 from licraft.server.license.terms import LicensedTerms
-from support.sites import Company
 
 
 async def test_a_lease_change_skips_other_features_and_has_the_effect_of_a_new_license(monkeypatch):
