@@ -24,6 +24,7 @@ import msgspec
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.license import UNCOUNTED_SEATS
+from licraft.core.site_seats import list_site_seats
 from licraft.errors import ProposalError
 from licraft.licensing.statements import sign_statement
 from licraft.reports.log_events import CurrentCheckouts
@@ -46,7 +47,7 @@ from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
-from licraft.server.sites.status import SiteState, find_site_state, list_site_seats
+from licraft.server.sites.status import SiteState, find_site_state
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.report_jobs import (
     EXIT_OUT_OF_MEMORY,
