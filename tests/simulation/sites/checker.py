@@ -2,8 +2,8 @@
 
 1. A new grant never takes the seats in use above the license, in total or for a version or option.
    After a license has shrunk, the old one applies to a pool only for as long as it cannot know.
-2. The clients of a site never rely on more seats than the parent keeps for it. This finds a fault
-   even if nobody happens to take the seats that were freed too early.
+2. The parent keeps at least as many seats for a site as its clients rely on, and as its servers are
+   ready to grant. This finds a fault even if nobody happens to take a seat that is counted twice.
 3. Every pool's state satisfies its invariants, and is the same on all its servers.
 """
 
@@ -85,8 +85,9 @@ class ClientHolders(Holders):
 class CompanyChecker:
     """Sees every log entry of every pool and every grant, and stores the first violation."""
 
-    def __init__(self, plan: Plan, parent: Office, trace: Trace, tally: Counter[str]):
-        self._parent, self.trace, self._tally = parent, trace, tally
+    def __init__(self, plan: Plan, offices: list[Office], trace: Trace, tally: Counter[str]):
+        self._parent, *self._sites = offices
+        self.trace, self._tally = trace, tally
         self._now = asyncio.get_running_loop().time
         self._lag_s = plan.timing.lease_s * (1 + plan.drift)
         """How far a server that grants seats can be behind its pool's log."""
@@ -174,6 +175,25 @@ class CompanyChecker:
             for feature in FEATURES if site.restored_limits is not None else ():
                 self._kept[name, feature] += state.table.features[feature].withheld
         self._check_sites()
+        for site in self._sites:
+            self.check_servers(site)
+
+    def check_servers(self, site: Office):
+        """Check the seats in service at a site, if any up-to-date server would grant them."""
+        if self._kept is None or site.state.uplink is None:
+            return
+        servers = [site.pool.server(name) for name in site.pool.running]
+        for feature, seats in site.state.table.features.items():
+            if seats.deployed > (kept := self._kept[site.name, feature]) and any(
+                server.state.index == site.state.index
+                and server.may_grant()
+                and server.sites.leased.seconds_left(feature)
+                for server in servers
+            ):
+                self.record_violation(
+                    f"{seats.deployed} seats of {feature} are in service at {site.name}, for which "
+                    f"the parent keeps {kept}"
+                )
 
     def _check_sites(self):
         if self._kept is None:
@@ -222,6 +242,8 @@ class _PoolWatcher:
                 self._checker.note_parent_state(state)
             elif state.uplink is not None:
                 self._follow_lease(state)
+        if entry.newest and state.uplink is not None:
+            self._checker.check_servers(self._office)
         for check in self._checks:
             if broken := check.check(entry):
                 self._checker.record_violation(f"{self._office.name} at index {index}: {broken}")

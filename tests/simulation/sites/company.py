@@ -46,6 +46,13 @@ class _Laptop(_TimedSessions, OfflineClient):
 
 
 class _Job(_TimedSessions, Job):
+    def _choose_some(self, features: list[str]) -> list[str]:
+        return self._random.sample(features, self._random.choice((1, 1, 2)))
+
+    async def _step(self, job: str, number: int, feature: str):
+        await super()._step(job, number, feature)
+        await asyncio.sleep(self._random.uniform(0.0, self.lasts_s / 2))
+
     async def _request_any_server(self, call: str, *arguments: Any) -> tuple[float, Any]:
         """Count a booking's time from the first attempt, which may be the one that made it."""
         sent_s = self.habits.clock.now()
@@ -62,7 +69,7 @@ class Company:
         self.parent, *self.sites = self.offices
         self.wans = {site: Wan(site.name, self.parent, rng, self.tally) for site in self.sites}
         self.vendor = Vendor(rng, has_classes=plan.has_classes)
-        self.checker = CompanyChecker(plan, self.parent, trace, self.tally)
+        self.checker = CompanyChecker(plan, self.offices, trace, self.tally)
         self.clients: dict[Office, dict[SeatUser, asyncio.Task[None]]] = {}
         self._client_count = 0
 
@@ -109,14 +116,12 @@ class Company:
     def choose_limits(self) -> SiteLimitsBody:
         """Return a random floor, cap and lease time."""
         rng = self.random
-        floor, cap = rng.choice((0, 0, 0, 1, 2)), rng.choice((None, None, 2, 3, 5))
+        floor, cap = rng.choice(self.plan.floors), rng.choice((None, None, 2, 3, 5))
         return SiteLimitsBody(floor, cap, rng.choice(self.plan.timing.site_leases_s))
 
     def start_clients(self, office: Office):
-        """Start an office's clients. One takes seats offline, and one books them."""
-        kinds: list[type[SeatUser]] = [_Client] * self.plan.clients
-        if not self.plan.trust_clocks:
-            kinds[:2] = _Laptop, _Job
+        """Start an office's clients."""
+        kinds = [_Client] * self.plan.clients + [_Laptop, _Job] * self.plan.keepers
         clients = [self._make_client(kind, office) for kind in kinds]
         self.clients[office] = {each: self.spawn(each.live(list(FEATURES))) for each in clients}
 
@@ -143,6 +148,8 @@ class Company:
         client = kind(name, habits, office.network, holders, rng, lambda: None)
         if isinstance(client, OfflineClient):
             client.times_s = (ttl_s / 2, ttl_s, timing.site_leases_s[1] * 0.8)
+            habits.stay_s, habits.pause_s = 2 * ttl_s, ttl_s / 2
         if isinstance(client, Job):
             client.lasts_s = rng.choice((0.6, 1.5)) * ttl_s
+            habits.pause_s = ttl_s / 2
         return client

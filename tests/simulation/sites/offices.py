@@ -77,8 +77,6 @@ class Office:
 
     pool: OfficePool
     network: OfficeNetwork
-    state: PoolState
-    """The newest state that any of its servers has had."""
 
     def __init__(self, name: str, size: int, plan: Plan, rng: random.Random):
         self.name, self.servers = name, NAMES[:size]
@@ -86,6 +84,8 @@ class Office:
         self.clock_error_s = rng.choice(_CLOCK_ERRORS_S)
         self.pools: list[OfficePool] = []
         """All the pools that it has had. Their tasks must not be garbage-collected."""
+        self.state = PoolState()
+        """The newest state that any of its servers has had."""
         self.started: set[str] = set()
         self.busy: set[str] = set()
         """The servers that a fault has stopped or paused, or that none may touch now."""
@@ -108,7 +108,9 @@ class Office:
             key=VENDOR_KEY,
             strangers=() if self.name == "parent" else self.servers,
             raft=plan.raft,
-            wall_believed_after_s=0.0 if plan.trust_clocks else 4 * 3600.0,
+            wall_believed_after_s=0.0
+            if plan.trust_clocks
+            else max(4 * 3600.0, 1.3 * timing.duration_s),
             secret=secret,
         )
         pool.office, self.started = self, set()

@@ -1,0 +1,128 @@
+"""Fixed seeds of the simulation of sites, and a mutant for each rule of the lease protocol."""
+
+import math
+from collections import Counter
+from functools import cache
+
+import pytest
+from support.mutants import Mutant, assert_killed_by_a_seed
+
+from licraft.core.rules import licenses
+from licraft.core.rules import sites as site_rules
+from licraft.core.rules import uplink as uplink_rules
+from licraft.server.checkout.bookings import BookingManager
+from licraft.server.checkout.offline import OfflineCheckoutHandler
+from licraft.server.license.lease_clock import LeaseClock, _Origin
+from licraft.server.license.leased_seats import LeasedSeats
+from licraft.server.sites import expiry, leasing
+from licraft.server.sites.planner import LeasePlanner
+from simulation.sites.plan import SITE_SCENARIOS, make_plan
+from simulation.sites.run import run_plan
+from simulation.trace import Trace
+
+pytestmark = pytest.mark.gate
+
+_report_holdings = LeasePlanner._report_holdings
+_limit_renewals = LeasedSeats.limit_renewals
+
+
+def report_only_offered_seats(self, seats, feature, promised_s):
+    """Seats that the site no longer offers count as returned, although they may be in use."""
+    report = _report_holdings(self, seats, feature, promised_s)
+    report.holds = report.keeps
+    return report
+
+
+def take_any_serial(site, instance, serial):
+    return instance not in site.past_instances
+
+
+def await_any_serial(uplink, serial):
+    return serial != uplink.accepted
+
+
+def count_from_restart(self, saved):
+    return _Origin(saved.age.serial, self._context.now(), is_exact=False)
+
+
+def renew_for_whole_ttl(self, tokens, results):
+    """Renewals end when the lease has ended, but the last one is not shortened."""
+    ttls = [result.ttl for result in results]
+    _limit_renewals(self, tokens, results)
+    for result, ttl in zip(results, ttls, strict=True):
+        result.ttl = result.ttl and ttl
+
+
+def mutant(name, replaced, first_seed):
+    return Mutant(
+        name, replaced, first_seed=first_seed, killed_by="are relied on|are in service at"
+    )
+
+
+BY_SCENARIO = {
+    "sites-messages": [
+        mutant(
+            "1-returns-seats-in-service",
+            {(LeasePlanner, "_report_holdings"): report_only_offered_seats},
+            1,
+        ),
+        mutant(
+            "2-answers-an-older-request",
+            {(owner, "is_newer_request"): take_any_serial for owner in (site_rules, leasing)},
+            1,
+        ),
+        mutant("3-accepts-an-older-answer", {(uplink_rules, "is_awaited"): await_any_serial}, 1),
+    ],
+    "sites-outages": [
+        mutant("4-counts-from-a-restart", {(LeaseClock, "_continue_from"): count_from_restart}, 1),
+        mutant(
+            "5-frees-without-a-margin",
+            {(expiry, "hold_time_s"): lambda length_s, drift: length_s},
+            1,
+        ),
+        mutant(
+            "6-ttl-outlasts-the-lease", {(LeasedSeats, "limit_renewals"): renew_for_whole_ttl}, 1
+        ),
+        mutant(
+            "6-offline-seat-outlasts-the-lease",
+            {(OfflineCheckoutHandler, "_lease_left_s"): lambda self, feature: math.inf},
+            1,
+        ),
+        mutant(
+            "6-booking-outlasts-the-lease",
+            {(BookingManager, "_check_site_lease"): lambda self, features, until_s: None},
+            1,
+        ),
+    ],
+    "sites-restores": [
+        mutant(
+            "withholds-nothing-after-a-restore",
+            {(licenses, "_count_withheld_seats"): lambda state: Counter()},
+            1,
+        ),
+    ],
+}
+MUTANTS = [each for mutants in BY_SCENARIO.values() for each in mutants]
+
+
+def run(scenario, seed):
+    trace = Trace()
+    return run_plan(make_plan(seed, **SITE_SCENARIOS[scenario]), trace), trace.digest()
+
+
+run_product = cache(run)
+
+
+@pytest.mark.mutant
+@pytest.mark.parametrize(
+    ("scenario", "mutant"),
+    [pytest.param(name, m, id=m.name) for name, mutants in BY_SCENARIO.items() for m in mutants],
+)
+def test_a_site_mutant_is_killed(scenario, mutant):
+    """If this gets slow, set the mutant's first seed to the one that `pytest -rP` shows."""
+    assert_killed_by_a_seed(
+        mutant,
+        lambda seed: run(scenario, seed),
+        range(1, 41),
+        lambda seed: run_product(scenario, seed),
+    )
