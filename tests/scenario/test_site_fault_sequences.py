@@ -3,8 +3,10 @@
 import asyncio
 
 from support.named_users import install, sign
-from support.sites import Company
+from support.sites import LEASE_S, Company
 
+from licraft.schema.bookings import BookingRequest
+from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
 
 
@@ -19,3 +21,27 @@ async def test_an_offline_request_that_waits_at_one_server_ends_if_its_retry_suc
         await lyon.advance(0.1)
         status, seat = await lyon.server("gamma").take_offline(request)
         assert (status, seat.id) == (200, (await retry)[1].id)
+
+
+async def test_a_step_is_told_to_retry_if_its_booking_ends_while_it_takes_the_seats():
+    async with Company() as company:
+        parent, ann = company.parent, ClientInfo(user="ann")
+        await parent.server("alpha").book(BookingRequest("job", {"cad": 1}, client=ann))
+        await parent.advance(1.0)
+        parent.engine("beta").lag_s = 0.5
+        await parent.server("alpha").clients.bookings.end("job")
+        step = CheckoutRequest("cad", client=ann, booking="job")
+        assert (await parent.checkout("beta", step))[0] in (201, 503)
+
+
+async def test_a_booking_that_has_waited_for_its_seats_does_not_outlast_the_lease():
+    async with Company() as company:
+        lyon = await company.add_site(floor=1, cap=1)
+        holder, server = await company.hold(lyon), lyon.server("alpha")
+        lyon.parent_link.is_cut = True
+        request = BookingRequest("job", {"cad": 1}, LEASE_S - 30.0, wait=60.0)
+        booking = asyncio.ensure_future(server.book(request))
+        await lyon.advance(40.0)
+        await holder.check_in()
+        assert (await booking)[0] == 403
+        await company.hold(lyon)

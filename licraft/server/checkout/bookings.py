@@ -183,7 +183,7 @@ class BookingManager:
             )
 
         return await self._check_out_and_transfer_to_pool(
-            checkout_request, command, {}, planned_index
+            checkout_request, command, {}, planned_index, 0 if planned else lasts_s
         )
 
     async def _check_out_and_transfer_to_pool(
@@ -192,10 +192,12 @@ class BookingManager:
         command: Callable[[CheckoutsToBook, dict[str, Product]], Command],
         booked: dict[str, PoolHeldSeats],
         since: int = 0,
+        lasts_s: int = 0,
     ) -> CommandOutcome | Problem:
         """Check out a booking's seats, then commit `command` to transfer them to the pool.
 
-        Seats that the pool holds belong to no single server.
+        Seats that the pool holds belong to no single server. `lasts_s` is the duration of a new
+        booking, which begins only once it has its seats.
         """
         _, response = await self._multi_feature.checkout_for_booking(
             checkout_request, since, booked
@@ -203,6 +205,12 @@ class BookingManager:
         if isinstance(response, Problem):
             return response
         ids = [each.id for each in response.authorizations]
+        if denial := self._check_site_lease(
+            checkout_request.features, self._state.time_s + lasts_s
+        ):
+            for id in ids:
+                self._grants.checkin(id)
+            return denial
         held = [known for id in ids if (known := self._grants.ledger.get(id))]
         checkouts = tuple((each.id, each.feature, each.count) for each in held)
         products = {each.id: each.product for each in held if each.product is not None}

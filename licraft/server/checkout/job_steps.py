@@ -114,6 +114,8 @@ class JobStepManager:
         asked, state = original_request(request), self._state
         feature = asked.feature
         kept = state.kept.get(booked_seats_id(job, feature))
+        if job not in state.bookings:
+            return None  # It has just ended, so a retry is an ordinary checkout.
         if kept is None:
             detail = f"the booking of job {job} begins at"
             detail += (
