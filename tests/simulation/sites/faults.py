@@ -53,6 +53,7 @@ class FaultInjector:
             "lossy LAN": self._disturb_lan,
             "leader change": self._change_leader,
             "pause": self._pause,
+            "pause before an answer": self._pause_before_answer,
             "crash": partial(self._restart, "crash", reboot=False),
             "reboot": partial(self._restart, "reboot", reboot=True),
             "reboot of all servers": partial(
@@ -179,6 +180,24 @@ class FaultInjector:
             await asyncio.sleep(self._choose_time_s())
             office.pool.resume(name)
             self._note(office, f"{name} resumes")
+
+    async def _pause_before_answer(self):
+        """A site's leader reads an answer only after another server has taken its place."""
+        site = self._choose_site()
+        leader, wan = site.find_leader(), self._company.wans[site]
+        if leader is None or len(site.servers) < 3:
+            raise _Busy
+        with self._occupy(site, [leader.name]):
+            paused = asyncio.Event()
+            wan.on_lease[leader.name] = lambda: (site.pool.pause(leader.name), paused.set())
+            with suppress(TimeoutError):
+                await asyncio.wait_for(paused.wait(), self._timing.ttl_s)
+            if wan.on_lease.pop(leader.name, None) is not None:
+                raise _Busy
+            self._note(site, f"{leader.name} is paused before it reads an answer")
+            await asyncio.sleep(self._choose_time_s())
+            site.pool.resume(leader.name)
+            self._note(site, f"{leader.name} resumes")
 
     async def _restart(self, what: str, *, reboot: bool, is_total: bool = False):
         office = self._choose_office()

@@ -71,6 +71,8 @@ BY_SCENARIO = {
             {(owner, "is_newer_request"): take_any_serial for owner in (site_rules, leasing)},
             1,
         ),
+    ],
+    "sites-pauses": [
         mutant("3-accepts-an-older-answer", {(uplink_rules, "is_awaited"): await_any_serial}, 1),
     ],
     "sites-outages": [
@@ -83,6 +85,8 @@ BY_SCENARIO = {
         mutant(
             "6-ttl-outlasts-the-lease", {(LeasedSeats, "limit_renewals"): renew_for_whole_ttl}, 1
         ),
+    ],
+    "sites-offline": [
         mutant(
             "6-offline-seat-outlasts-the-lease",
             {(OfflineCheckoutHandler, "_lease_left_s"): lambda self, feature: math.inf},

@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections import Counter, deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
@@ -29,6 +29,8 @@ class Wan:
         self.cuts = Counter[str]()
         self.trouble = FaultRates()
         self.requests = 0
+        self.on_lease: dict[str, Callable[[], None]] = {}
+        """What to do once, just before the server with this name reads its next lease."""
         self._delay_s = rng.choice((0.005, 0.075, 0.3))
         self._recent_s = deque[float](maxlen=_MOST_REQUESTS_PER_MINUTE)
         self._in_flight: dict[asyncio.Task[None], None] = {}
@@ -114,6 +116,8 @@ class _Connection:
         except ParentError:
             await self.server.engine.awake()
             raise
+        if path.endswith("/lease") and self.server.name in self.wan.on_lease:
+            self.wan.on_lease.pop(self.server.name)()
         await self.server.engine.awake()
         return response
 
