@@ -85,10 +85,11 @@ _FOCUSED = {
 SITE_SCENARIOS: dict[str, dict[str, Any]] = {
     "sites": {},
     "sites-short": {"timing": SHORT},
+    "sites-changes": {**_FOCUSED, "servers": (1, 1, 1), "faults": CHANGES, "calm_s": 15.0},
     "sites-messages": {
         **_FOCUSED,
         "servers": (2, 1, 1),
-        "faults": ("lossy link", "lossy link", "limit change"),
+        "faults": ("lossy link",),
         "calm_s": 20.0,
     },
     "sites-pauses": {
@@ -130,7 +131,7 @@ SITE_SCENARIOS: dict[str, dict[str, Any]] = {
     "sites-restores": {
         **_FOCUSED,
         "servers": (1, 1, 1),
-        "faults": (*DISASTERS, "restore of the parent", "cut link", "license change"),
+        "faults": ("restore of the parent", "restore of the parent", "cut link"),
         "calm_s": 30.0,
     },
 }

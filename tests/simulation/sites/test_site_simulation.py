@@ -60,12 +60,14 @@ def mutant(name, replaced, first_seed):
 
 
 BY_SCENARIO = {
-    "sites-messages": [
+    "sites-changes": [
         mutant(
             "1-returns-seats-in-service",
             {(LeasePlanner, "_report_holdings"): report_only_offered_seats},
             1,
         ),
+    ],
+    "sites-messages": [
         mutant(
             "2-answers-an-older-request",
             {(owner, "is_newer_request"): take_any_serial for owner in (site_rules, leasing)},
