@@ -5,6 +5,9 @@ import asyncio
 from support.named_users import install, sign
 from support.sites import LEASE_S, Company
 
+from licraft.core.borrow_types import BorrowReason
+from licraft.core.commands import Borrow, InstallLicense
+from licraft.licensing.license_file import parse_license_file
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
@@ -45,3 +48,22 @@ async def test_a_booking_that_has_waited_for_its_seats_does_not_outlast_the_leas
         await holder.check_in()
         assert (await booking)[0] == 403
         await company.hold(lyon)
+
+
+async def test_the_leader_does_not_keep_trying_to_lend_while_too_many_seats_are_in_use():
+    async with Company({"cad": 4}, servers=3) as company:
+        parent = company.parent
+        await company.hold(parent, 2)
+        await company.hold(parent, 2, server="beta")
+        await parent.advance(1.0)
+        borrow = Borrow("beta:1:99", "cad", "beta", 1, 1, BorrowReason.REQUEST, since=0, hold=True)
+        smaller = parse_license_file(parent.license_text({"cad": 3}), [parent.key.public])
+        index = parent.log.index
+        parent.engine("beta").lag_s = 1.5  # It withdraws the borrow, for which no request waits.
+        parent.engine("alpha").lag_s = 0.2  # The leader lends only after the license has shrunk.
+        borrowing = parent.server("beta").proposer.submit(borrow)
+        await parent.advance(0.05)
+        await parent.server("gamma").proposer.submit(InstallLicense(smaller))
+        parent.engine("alpha").lag_s = 0.0
+        await borrowing
+        assert parent.log.index < index + 20
