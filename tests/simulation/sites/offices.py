@@ -102,7 +102,8 @@ class Office:
             ttl_s=timing.ttl_s,
             tick_s=timing.tick_s,
             drift=plan.drift,
-            rates={name: clock_rate(rng, plan.drift) for name in self.servers},
+            # PySyncObj reads one clock for the whole process, so all pools must share its rate.
+            rates={} if plan.raft else {name: clock_rate(rng, plan.drift) for name in self.servers},
             seed=rng.randrange(10**9),
             data_dir=self._make_directory(),
             key=VENDOR_KEY,

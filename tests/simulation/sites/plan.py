@@ -85,6 +85,7 @@ _FOCUSED = {
 SITE_SCENARIOS: dict[str, dict[str, Any]] = {
     "sites": {},
     "sites-short": {"timing": SHORT},
+    "sites-mixed": {"timing": _BRIEF, "servers": (2, 3, 1), "faults": FAULTS, "calm_s": 15.0},
     "sites-changes": {**_FOCUSED, "servers": (1, 1, 1), "faults": CHANGES, "calm_s": 15.0},
     "sites-messages": {
         **_FOCUSED,

@@ -64,47 +64,47 @@ BY_SCENARIO = {
         mutant(
             "1-returns-seats-in-service",
             {(LeasePlanner, "_report_holdings"): report_only_offered_seats},
-            1,
+            3,
         ),
     ],
     "sites-messages": [
         mutant(
             "2-answers-an-older-request",
             {(owner, "is_newer_request"): take_any_serial for owner in (site_rules, leasing)},
-            1,
+            3,
         ),
     ],
     "sites-pauses": [
-        mutant("3-accepts-an-older-answer", {(uplink_rules, "is_awaited"): await_any_serial}, 1),
+        mutant("3-accepts-an-older-answer", {(uplink_rules, "is_awaited"): await_any_serial}, 3),
     ],
     "sites-outages": [
         mutant("4-counts-from-a-restart", {(LeaseClock, "_continue_from"): count_from_restart}, 1),
         mutant(
             "5-frees-without-a-margin",
             {(expiry, "hold_time_s"): lambda length_s, drift: length_s},
-            1,
+            3,
         ),
         mutant(
-            "6-ttl-outlasts-the-lease", {(LeasedSeats, "limit_renewals"): renew_for_whole_ttl}, 1
+            "6-ttl-outlasts-the-lease", {(LeasedSeats, "limit_renewals"): renew_for_whole_ttl}, 3
         ),
     ],
     "sites-offline": [
         mutant(
             "6-offline-seat-outlasts-the-lease",
             {(OfflineCheckoutHandler, "_lease_left_s"): lambda self, feature: math.inf},
-            1,
+            3,
         ),
         mutant(
             "6-booking-outlasts-the-lease",
             {(BookingManager, "_check_site_lease"): lambda self, features, until_s: None},
-            1,
+            3,
         ),
     ],
     "sites-restores": [
         mutant(
             "withholds-nothing-after-a-restore",
             {(licenses, "_count_withheld_seats"): lambda state: Counter()},
-            1,
+            3,
         ),
     ],
 }
@@ -132,3 +132,15 @@ def test_a_site_mutant_is_killed(scenario, mutant):
         range(1, 41),
         lambda seed: run_product(scenario, seed),
     )
+
+
+def test_a_seed_is_the_same_run_again():
+    assert run("sites-restores", 3) == run_product("sites-restores", 3)
+
+
+@pytest.mark.parametrize("seed", [5, 8])
+def test_all_kinds_of_faults_together_keep_the_count(seed):
+    tally, _ = run("sites-mixed", seed)
+    assert tally["grants at sites"]
+    assert tally["seats granted after recovery"]
+    assert sum(name.startswith("fault: ") for name in tally) >= 8
