@@ -67,3 +67,13 @@ async def test_the_leader_does_not_keep_trying_to_lend_while_too_many_seats_are_
         parent.engine("alpha").lag_s = 0.0
         await borrowing
         assert parent.log.index < index + 20
+
+
+async def test_a_site_whose_floor_is_its_cap_exchanges_seats_for_those_that_a_request_needs():
+    async with Company({}) as company:
+        codes = {"count": 5}, {"count": 2, "options": {"gpu": "yes"}}
+        await install(company.parent, *(sign(company.parent, **fields) for fields in codes))
+        lyon = await company.add_site(floor=2, cap=2)
+        await lyon.advance(5.0)
+        for user in ("ann", "bob"):
+            await company.hold(lyon, user=user, options=["gpu=yes"], wait=10.0)

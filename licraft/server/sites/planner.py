@@ -165,6 +165,10 @@ class LeasePlanner:
         else:
             kept = _count_seats_to_keep(trend, wanted, in_use, now)
         order = _rarest_first(feature) if is_short else _rank_classes(state, feature)[::-1]
+        if kept >= leased and is_mixed and rows and room < rows[0].first:
+            # At its cap, the site exchanges even the seats of its floor for some that will do.
+            kept = max(in_use, feature.most - rows[0].first)
+            order = tuple(id for id in order if id not in rows[0].classes)
         if kept < leased and (
             lower := _shrink(state, seats, feature, report.keeps, leased - kept, order)
         ):
