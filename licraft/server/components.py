@@ -337,6 +337,7 @@ class SiteComponents:
     def tick(self, status: EngineStatus) -> None:
         """Run the periodic work of a site or a parent. Other pools have none."""
         has_lease = self._lease.is_valid()
+        self.leased.clock.follow_wall_clock()
         if self._context.state.uplink is None:
             self.watches.tick()
             self.expirer.tick(leads=status.leads and has_lease)

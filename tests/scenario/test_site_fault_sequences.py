@@ -2,8 +2,9 @@
 
 import asyncio
 
+import pytest
 from support.named_users import install, sign
-from support.sites import LEASE_S, Company
+from support.sites import LEASE_S, Company, ask
 
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.commands import Borrow, InstallLicense
@@ -77,3 +78,24 @@ async def test_a_site_whose_floor_is_its_cap_exchanges_seats_for_those_that_a_re
         await lyon.advance(5.0)
         for user in ("ann", "bob"):
             await company.hold(lyon, user=user, options=["gpu=yes"], wait=10.0)
+
+
+@pytest.mark.parametrize("has_rebooted", [False, True])
+async def test_a_clock_that_is_set_back_without_a_quorum_does_not_extend_the_lease(has_rebooted):
+    async with Company() as company:
+        lyon = await company.add_site(servers=2, floor=2)
+        lyon.parent_link.is_cut = True
+        lyon.crash("beta")
+        if has_rebooted:
+            lyon.crash("alpha")
+            lyon.start("alpha", reboot=True)
+        await lyon.advance(LEASE_S + 20.0)
+        assert company.leased() == 0
+        lyon.clocks["alpha"].set_wall(lyon.clocks["alpha"].wall() - LEASE_S)
+        await lyon.advance(2.0)
+        lyon.crash("alpha")
+        for name in lyon.names:
+            lyon.start(name, reboot=True)
+        await lyon.until(lyon.serving)
+        await lyon.advance(1.0)
+        assert (await ask(lyon)).code == "not_licensed"

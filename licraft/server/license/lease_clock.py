@@ -79,8 +79,11 @@ class LeaseClock:
         self._asking = IntervalTimer(_ASK_AGAIN_S)
         self._asked_for = 0
         self._saving = IntervalTimer(_SAVE_INTERVAL_S)
-        self._saved: tuple[_Origin | None, float] = None, 0.0
-        """The origin in the last checkpoint, and the offset of the wall clock then."""
+        self._saved: tuple[_Origin | None, float] = None, context.clock.wall() - context.now()
+        """The origin in the last checkpoint, and the wall clock's offset then, or at startup."""
+        self._on_disk = self._checkpoint
+        self._set_back_s = 0.0
+        """By how much the wall time in that checkpoint has been lowered since."""
         context.peers.register(LEASE_AGE_RPC, lambda *_: self._describe_age())
 
     def note_request(self, serial: int) -> None:
@@ -123,6 +126,17 @@ class LeaseClock:
             return None
         return _Age(origin.serial, self._context.now() - origin.sent_s, origin.is_exact)
 
+    def follow_wall_clock(self) -> None:
+        """Keep the checkpoint true if the wall clock is set back. This needs no quorum."""
+        context, saved = self._context, self._on_disk
+        if saved is None or context.tasks.is_running(_SAVE_TASK):
+            return
+        set_back_s = max(0.0, self._saved[1] - (context.clock.wall() - context.now()))
+        if abs(set_back_s - self._set_back_s) > _WALL_JUMP_S:
+            saved.wall_s -= set_back_s - self._set_back_s
+            self._set_back_s = set_back_s
+            context.tasks.start(self._save_checkpoint(saved), _SAVE_TASK)
+
     def tick(self) -> None:
         """Find out the age if necessary, and save it. Call this while the server has its lease."""
         context, accepted, origin = self._context, self._accepted_serial, self._find_origin()
@@ -145,6 +159,7 @@ class LeaseClock:
             saved = _Checkpoint(
                 state.instances[-1].id, age, self._boot, now, now + offset_s, state.clock_s
             )
+            self._on_disk, self._set_back_s = saved, 0.0
             context.tasks.start(self._save_checkpoint(saved), _SAVE_TASK)
 
     async def _recover_age(self) -> None:

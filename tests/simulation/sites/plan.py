@@ -151,7 +151,7 @@ def make_plan(seed: int, **changes: Any) -> Plan:
         drift=rng.choice((0.01, 0.01, 0.05)),
         has_classes=rng.random() < 0.5,
         trust_clocks=trust_clocks,
-        raft=timing is DEFAULT and seed // len(_TIMINGS) % 2 == 1,
+        raft=timing is DEFAULT and seed // len(_TIMINGS) % 4 == 1,
         clients=rng.randint(3, 5),
         keepers=0 if trust_clocks else 1,
         floors=rng.choice(((0,), (0, 0, 1, 2), (1, 2))),
