@@ -7,9 +7,11 @@ by the rules of `licraft.server.sites.planner`, for one feature whose users come
 from __future__ import annotations
 
 import asyncio
+import itertools
 import math
 import random
 import secrets
+import sys
 import time
 import zlib
 from collections import Counter
@@ -223,7 +225,7 @@ class SimulatedSite:
     async def _upload_usage(self) -> None:
         """Upload the new events at regular intervals, and now and then the open checkouts."""
         answer = None
-        while True:
+        for number in itertools.count(1):
             await asyncio.sleep(_UPLOAD_S if answer else _RETRY_S)
             events, self._unsent = self._unsent, []
             lines = b"".join(msgspec.json.encode(event) + b"\n" for event in events)
@@ -231,9 +233,10 @@ class SimulatedSite:
             batch = LogBatch(zlib.compress(lines), position, int(time.time()), is_last=True)
             is_listing = self._random.random() < _UPLOAD_S / IDLE_UPLOAD_S
             try:
-                answer = answer or await self._call("usage", UploadRequest(), UploadAnswer)
+                query = UploadRequest(serial=self._serial, number=number)
+                answer = answer or await self._call("usage", query, UploadAnswer)
                 checkouts = self._list_checkouts() if is_listing else None
-                request = UploadRequest(answer.token, batch, checkouts)
+                request = UploadRequest(token=answer.token, batch=batch, checkouts=checkouts)
                 answer = await self._call("usage", request, UploadAnswer)
                 self.has_uploaded = True
             except ParentError:
@@ -255,7 +258,9 @@ class SimulatedSite:
             # A poll that the site's next request has overtaken is refused, and rightly so.
             if not isinstance(request, WatchRequest) or request.serial == self._serial:
                 self._counts["failures"] += 1
-                self._counts[f"{kind}: {fault}"] += 1
+                self._counts[error := f"{kind} request failed: {fault}"] += 1
+                if self._counts[error] == 1:
+                    print(error, file=sys.stderr)
             raise
         if isinstance(answer, WrongInstance):
             self._parent_instance = answer.parent_instance
