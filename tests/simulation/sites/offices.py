@@ -50,6 +50,10 @@ class OfficePool(InProcessPool):
         self.office.on_server_start(server)
         return server
 
+    async def until(self, condition: Callable[[], bool], what: str = "", within_s: float = 60.0):
+        """Allow for the slow ticks of some plans."""
+        await super().until(condition, what, max(within_s, self.ttl_s))
+
     def end_elections(self):
         """Stop the scripted log's timer, which would go on costing CPU time."""
         if self._log_task is not None:
