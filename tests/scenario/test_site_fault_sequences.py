@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 from support.named_users import install, sign
-from support.sites import LEASE_S, Company, ask
+from support.sites import LEASE_S, Company, ask, back_up, restore
 
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.commands import Borrow, InstallLicense
@@ -12,6 +12,7 @@ from licraft.licensing.license_file import parse_license_file
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
+from licraft.schema.problems import Problem
 
 
 async def test_an_offline_request_that_waits_at_one_server_ends_if_its_retry_succeeds_at_another():
@@ -99,3 +100,27 @@ async def test_a_clock_that_is_set_back_without_a_quorum_does_not_extend_the_lea
         await lyon.until(lyon.serving)
         await lyon.advance(1.0)
         assert (await ask(lyon)).code == "not_licensed"
+
+
+@pytest.mark.parametrize("has_lapsed", [False, True])
+async def test_a_restored_parent_does_not_offer_seats_that_have_since_moved_to_another_site(
+    has_lapsed,
+):
+    async with Company({"cad": 4}) as company:
+        lyon, oslo = await company.add_site(), await company.add_site("oslo")
+        holder = await company.hold(lyon, 4)
+        backup = back_up(company.parent)
+        lyon.parent_link.is_cut = has_lapsed
+        await holder.check_in()
+        await lyon.advance(LEASE_S + 20.0)
+        holder = await company.hold(oslo, 4)
+        await oslo.advance(1.0)
+        lyon.parent_link.is_cut = oslo.parent_link.is_cut = True
+        company.parent = await restore(company, company.parent, backup)
+        asking = asyncio.ensure_future(ask(lyon, 4, wait=30.0))
+        await lyon.advance(1.0)
+        lyon.parent_link.parent, lyon.parent_link.is_cut = company.parent, False
+        assert isinstance(await asking, Problem)
+        await lyon.advance(20.0)
+        assert isinstance(await ask(lyon), Problem)
+        assert holder.is_valid

@@ -58,6 +58,7 @@ class FeatureReport(Struct, omit_defaults=True):
     `holds` is the most that it may be using, for up to `left_s` more seconds even without an
     answer. `keeps` is the part that it wants to go on granting. `first` is what its earliest
     waiting request lacks, which has waited for `waited_s`. Fewer seats are of no use to the site.
+    If the lease `may_have_ended`, a parent that has since been lost may have freed these seats.
     """
 
     holds: _SeatsByClass = {}
@@ -67,6 +68,7 @@ class FeatureReport(Struct, omit_defaults=True):
     waited_s: Waited = 0.0
     in_use: _Seats = 0
     left_s: Annotated[int, Meta(ge=0, le=MAX_LEASE_S)] = 0
+    may_have_ended: bool = False
 
 
 class LeaseRequest(SiteRequest):

@@ -9,6 +9,8 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from msgspec import structs
+
 from licraft.core.license_terms import parse_terms
 from licraft.core.product_version import count_too_old_versions
 from licraft.core.sites import SeatClass, Site
@@ -55,6 +57,10 @@ def plan_offer(
     Seats that the site holds beyond those, after an expiry or a write-off, are only a wish, unless
     the site `is_believed` because the parent's own count comes from a backup.
     """
+    if _may_be_overdrawn(state, offered):
+        # Whatever the site has no valid lease for, the lost parent may have given to another.
+        keeps = {} if report.may_have_ended else report.keeps
+        report = structs.replace(report, keeps=keeps, more=[], first=None)
     if len(held) == len(offered) == 1 and not (report.more or report.first):
         # Most features in most requests are unchanged, and a request may list thousands.
         ((own, count),) = held.items()
@@ -89,6 +95,15 @@ def plan_offer(
     kept = (holds & there) | offer
     missing = list(limit_wishes(missing, cap - there.total()))
     return Offer(classes, kept, offer, missing, is_unserved and kept.total() + first <= cap)
+
+
+def _may_be_overdrawn(state: PoolState, offered: OfferedClasses) -> bool:
+    """Return whether, after a restore, the sites that have not reported may have too many seats."""
+    own = next(iter(offered.values()), None)
+    seats = state.table.features.get(own.seat_class.feature) if own else None
+    if seats is None or not seats.withheld:
+        return False
+    return seats.deployed + seats.withheld > seats.desired_seats_in_service
 
 
 def _find_successor(old: SeatClass, offered: OfferedClasses) -> SeatClass:

@@ -84,6 +84,9 @@ class LeasePlanner:
                 if not seats.is_unlimited or len(feature.classes) > 1:
                     self._plan_feature(plan, seats, feature, demand.get(name, {}), name in short)
                 report.in_use = min(report.in_use, sum(report.holds.values()))
+        age_s = self._leased.clock.age_s()
+        for name, report in plan.reports.items():
+            report.may_have_ended = age_s is None or age_s >= self._leased.uplink.length_for(name)
         return plan
 
     def _is_idle(self, seats: FeatureSeats, feature: LeasableFeature, lease: FeatureLease) -> bool:
