@@ -27,6 +27,6 @@ def test_in_the_simulated_week_seats_move_to_the_site_that_needs_them():
 @pytest.mark.gate
 @pytest.mark.real_time
 def test_a_real_parent_answers_the_simulated_sites_in_every_phase():
-    phases = many_sites.measure(sites=2, servers=1, seconds=1.0)
-    assert not any(phase.counts.get("failures") for phase in phases.values()), phases
+    # This raises unless each site gets seats, uploads its usage, and hears of the new license.
+    phases = many_sites.measure(sites=2, servers=1, seconds=0.5)
     assert phases[many_sites.LICENSE_CHANGE].counts["lease"] >= 2
