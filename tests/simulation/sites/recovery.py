@@ -1,10 +1,14 @@
 """Checks that, once the faults are over, all seats come back without an administrator."""
 
 import asyncio
+from http import HTTPStatus
+
+from msgspec.structs import replace
 
 from licraft.core.rules.pool_held_seats import CLOCK_MARGIN_S
 from licraft.core.sites import EffectiveLimits, resolve_limits
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
+from licraft.schema.problems import Problem
 from licraft.server.sites.planner import SPARE_FOR_S
 from licraft.server.sites.watches import WATCH_S
 from simulation.holders import SafetyBroken
@@ -94,20 +98,30 @@ async def _take_all_seats(company: Company, office: Office, need: Need):
     count = need.count_licensed(company.parent.state.license.codes)
     count -= sum(each.floor for site, each in limits.items() if site is not office)
     count = min(count, limits[office].cap) if office in limits else count
-    # None of the seats expires while the others are still awaited.
-    pool, wait_s = office.pool, 0.9 * company.plan.timing.ttl_s
     company.trace.tell(office.name, f"asks for {count} of {need}")
-    requests = (
-        pool.checkout(
-            company.random.choice(office.servers),
-            CheckoutRequest(
-                need.feature, wait=wait_s, client=ClientInfo(f"judge{n}"), **need.request_fields()
-            ),
-        )
-        for n in range(count)
-    )
-    for _, answer in await asyncio.gather(*requests):
+    requests = (_check_out(company, office, need, f"judge{n}") for n in range(count))
+    for answer in await asyncio.gather(*requests):
         if not isinstance(answer, Authorization):
             raise SafetyBroken(f"{office.name} cannot get all {count} seats of {need}: {answer}")
-        await pool.checkin(answer.server, answer.token)
+        await office.pool.checkin(answer.server, answer.token)
         company.tally["seats granted after recovery"] += 1
+
+
+async def _check_out(
+    company: Company, office: Office, need: Need, client: str
+) -> Authorization | Problem:
+    """Wait for a seat, but not for so long that one which was granted at once expires.
+
+    Like a real client, retry after a 503. A recount takes a tick, which is long in some plans.
+    """
+    pool, server = office.pool, company.random.choice(office.servers)
+    deadline_s = pool.now() + 0.9 * pool.ttl_s
+    request = CheckoutRequest(
+        need.feature, wait=0.9 * pool.ttl_s, client=ClientInfo(client), **need.request_fields()
+    )
+    while True:
+        status, answer = await pool.checkout(server, request)
+        if status != HTTPStatus.SERVICE_UNAVAILABLE or pool.now() + pool.tick_s >= deadline_s:
+            return answer
+        await asyncio.sleep(pool.tick_s)
+        request = replace(request, wait=deadline_s - pool.now())

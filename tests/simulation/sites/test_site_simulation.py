@@ -97,7 +97,7 @@ BY_SCENARIO = {
         mutant(
             "6-booking-outlasts-the-lease",
             {(BookingManager, "_check_site_lease"): lambda self, features, until_s: None},
-            3,
+            1,
         ),
     ],
     "sites-restores": [
