@@ -15,8 +15,8 @@ from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.paid_request import PaidRequest
-from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.terms import LicensedTerms
 
 
