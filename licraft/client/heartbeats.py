@@ -554,7 +554,7 @@ class HeartbeatSender:
         hold.update_owning_server(
             url, result.id or hold.id, result.token or hold.token, result.server
         )
-        hold.set_time_limit(result.ends_in)
+        hold.set_time_limit(result.ends_in, result.cause or TIME_LIMIT)
         if result.ask is not None:
             _deliver_release_request(hold, result.ask)
         # After a failure, many clients retry at once, so add more jitter to the next heartbeat.

@@ -98,6 +98,7 @@ class HeldCheckout:
         self.idle_after = granted.idle_after or None
         self.ends_at = None if granted.ends_in is UNSET else clock() + granted.ends_in
         """When the checkout reaches its time limit, if it has one."""
+        self.ending_cause = "time_limit"
         self.idle_since: float | None = None
         self.idle_warning_sent = False
         self.delivered_release_requests: set[str] = set()
@@ -234,8 +235,9 @@ class HeldCheckout:
         tenure = self.current_validity()
         return 0.0 if tenure.has_ended else max(0.0, tenure.valid_until - self._clock())
 
-    def set_time_limit(self, ends_in: float | None) -> None:
-        """Record in how many seconds the pool's policy will end this checkout."""
+    def set_time_limit(self, ends_in: float | None, cause: str = "time_limit") -> None:
+        """Record in how many seconds the pool will end this checkout, and why."""
+        self.ending_cause = cause
         self.ends_at = None if ends_in is None else self._clock() + ends_in
 
     def seconds_until_time_limit(self) -> float | None:
@@ -421,8 +423,13 @@ class SeatView:
 
     @property
     def ends_in(self) -> float | None:
-        """Seconds until the pool's policy ends the checkout; None if it has no time limit."""
+        """Seconds until the pool ends the checkout; None if it has no time limit."""
         return self._hold.seconds_until_time_limit()
+
+    @property
+    def ending_cause(self) -> str | None:
+        """What `ends_in` counts down to: `time_limit`, `site_lease`, or None if nothing."""
+        return None if self._hold.ends_at is None else self._hold.ending_cause
 
     @property
     def lost(self) -> bool:

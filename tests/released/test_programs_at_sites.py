@@ -72,7 +72,7 @@ def test_proved_seats_outlast_the_link_and_end_after_a_warning(programs, connect
         status = programs.exit_status(name)
         assert status != 0 if "exec" in name else "lost:" in programs.output(name)
         assert "Traceback" not in programs.output(name)
-        assert "site lyon has no contact" in programs.output(name) or name == f"exec {TODAY}"
+        assert "has no contact with its parent pool" in programs.output(name)
         # A program that misses the last heartbeat only knows that its seat has expired.
         assert TODAY not in name or "license has expired" not in programs.output(name)
 

@@ -68,9 +68,11 @@ def print_release_request(seat: Seat, by: str, note: str) -> None:
 
 
 def warn_time_limit(seat: Seat, left_s: float) -> None:
-    """Warn the user that their checkout is about to reach the policy's time limit."""
+    """Warn the user that their checkout is about to reach a time limit or the site's lease end."""
     left = f"{left_s // 60:.0f} min" if left_s >= 120 else f"{max(1, left_s):.0f} s"
-    print_message(f"time limit: you will lose {describe_checkout(seat)} in {left}; save your work")
+    is_cut_off = seat.ending_cause == "site_lease"
+    why = "this site has no contact with its parent pool" if is_cut_off else "time limit"
+    print_message(f"{why}: you will lose {describe_checkout(seat)} in {left}; save your work")
 
 
 def format_checkout_json(seat: CheckoutLike) -> str:

@@ -204,7 +204,7 @@ class LeasedSeats:
             f"the site {site} has no contact with its parent pool, and its seats end in "
             f"{format_duration(int(rounded_s))}; save your work"
         )
-        result.ends_in = round(left_s, 3)
+        result.ends_in, result.cause = round(left_s, 3), SITE_LEASE
         result.ask = AskNote(f"{SITE_LEASE}.{uplink.accepted}", f"site {site}", note, TIME_LIMIT)
 
 
