@@ -22,6 +22,7 @@ from licraft.api.routes.health import Health
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import PROBLEM_TYPE, Problem
+from licraft.schema.sites import SiteLimitsBody
 
 _REF = "#/components/schemas/{name}"
 _BODY_PACKAGES = ("licraft.schema", "licraft.offline", "licraft.api")
@@ -251,7 +252,7 @@ def build_openapi_document() -> dict[str, Any]:
         ]
     unique = list(dict.fromkeys(kinds))
     _, components = msgspec.json.schema_components(unique, ref_template=_REF)
-    request_types = [*(call.request for call in all_routes), ClientInfo]
+    request_types = [*(call.request for call in all_routes), ClientInfo, SiteLimitsBody]
     response_fields = {
         kind.__name__: _required_response_fields(kind)
         for kind in _iter_body_types()
