@@ -11,7 +11,7 @@ from licraft import wire
 from licraft.api.protocol import ConnectionLimits
 from licraft.client import async_client
 from licraft.config import settings
-from licraft.core import pool_held_seats
+from licraft.core import pool_held_seats, sites
 from licraft.core.rules import membership
 from licraft.licensing import license_file
 from licraft.schema import offline
@@ -32,6 +32,7 @@ MOST = {
     "seats in one offline checkout": offline.MAX_SEATS,
     "offline checkouts and bookings in a pool": pool_held_seats.MAX_POOL_HELD,
     "vendor keys per server": configuration.MOST["vendor_keys"],
+    "sites of a pool": sites.MAX_SITES,
     "servers removed over the lifetime of a pool": membership.MAX_PAST_NAMES,
 }
 

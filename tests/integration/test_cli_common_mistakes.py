@@ -76,6 +76,8 @@ def test_hint_depends_on_the_error_code_and_not_on_the_wording(
 
 
 def test_empty_feature_list_suggests_installing_a_license(server):
+    seen = PoolView("acme", "alpha", "serving", "alpha", 0, 0, [], [], LicenseView(0, ""), [], "1")
+    server.always["/v1/pool"] = Reply(200, msgspec.to_builtins(seen))
     server.always["/v1/features"] = Reply(200, {"features": []})
     assert "`licraft license install FILE`" in stderr_of("features", 0)
 

@@ -4,6 +4,7 @@ import csv
 import io
 import json
 import shutil
+import time
 
 from support.processes import ServerPool, wait_for
 
@@ -27,6 +28,7 @@ def test_every_server_reports_the_usage_of_the_whole_pool(make_pool):
     pool = make_pool({"cad": 6, "sim": 3}, ttl_s=30.0)  # Nobody renews the seats.
     ann = {"client": {"user": "=ann", "host": "ws1"}}
     seats = [pool.checkout(name, **ann).body for name in pool.names]
+    time.sleep(0.1)  # The servers' timestamps cannot order events within a few milliseconds.
     pool.checkin("alpha", seats[0]["token"])
     assert pool.checkout("alpha", count=6).status == 409
     for name in pool.names:

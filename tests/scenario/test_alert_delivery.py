@@ -33,6 +33,9 @@ CHANNEL_FAILING = "notifications by ... are failing"
 TESTED_ELSEWHERE = (
     *("from this machine", "is unreachable from", "old ca.crt", "notification recipients"),
     *("has a slow disk", "is out of service"),
+    *("no contact since", "and then its users lose their seats", "refuses this site"),
+    *("whether the lease has ended", "sites that may hold them", "restored or replaced"),
+    "is revoked, and keeps",
 )
 """Alerts that other files test."""
 

@@ -37,7 +37,7 @@ def serve_endless_usage_log(pool: InProcessPool, name: str) -> list[str]:
     """Replace a server's usage log. Return a list that gets an entry when a reader finishes."""
     finished = []
 
-    async def read(begin, end):
+    async def read(begin, end, site):
         try:
             while True:
                 yield b"x" * (CHUNK_BYTES + 1)

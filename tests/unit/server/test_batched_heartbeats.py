@@ -34,6 +34,7 @@ class Bench:
             token_issuer=SimpleNamespace(verify=lambda token: SimpleNamespace(id=f"id of {token}")),
         )
         answers = SimpleNamespace(
+            site=None,
             check_can_serve=lambda: None,
             build_heartbeat_response=lambda results, version: HeartbeatAnswer(results),
         )
