@@ -255,7 +255,6 @@ class ClientComponents:
             heartbeat_checkin.checkin,
             retries,
             quotas.shares,
-            quotas.group_shares,
             direct_claims,
             license_manager,
         )

@@ -1,6 +1,7 @@
 """Products are paid with units, together with waiting, policies, proofs, bookings and failures."""
 
 import asyncio
+from dataclasses import replace
 from datetime import timedelta
 from itertools import count
 
@@ -8,7 +9,7 @@ import pytest
 from support.scenario_helpers import fate_of, heartbeat_and_confirm
 
 from licraft.client.proof import LicenseProofVerifier
-from licraft.core.commands import TakeRight
+from licraft.core.commands import EndRights, NoteRights, TakeRight
 from licraft.core.invariants import check_invariants
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate, public_text
@@ -473,37 +474,49 @@ async def test_a_resized_member_is_not_added_to_the_checkout_that_it_replaces(po
         assert await in_use(pool) == 21
 
 
-# Shares of groups
+# Shares of groups, which servers of state version 4 create
 
 
-@pytest.fixture(name="busy_pool")
-def busy_pool_fixture(pool, monkeypatch):
+async def test_a_busy_server_keeps_no_share_of_a_group(pool, monkeypatch):
     monkeypatch.setattr(quota_shares, "BUSY_PER_S", 0)
-    return pool
+    async with pool:
+        await pool.install({"units": 21}, prices=LEVELED)
+        await release(pool, await take(pool, "mesh", at="beta"))
+        assert await in_use(pool) == 0
 
 
 async def take_covered(pool):
-    """Return a leveled checkout on beta that has no claim of its own."""
+    """Return a leveled checkout on beta that only a share covers, until that is recalled."""
     await pool.install({"units": 21}, prices=LEVELED)
-    await release(pool, await take(pool, "mesh", at="beta"))
-    await pool.advance(0.2)
-    index = pool.log.index
-    seat = await take(pool, "mesh", at="beta")
-    assert (seat.paid.count, pool.log.index) == (21, index)
+    seat, beta = await take(pool, "mesh", at="beta"), pool.server("beta")
+    claimer, rights, share = beta.clients.quotas, beta.state.rights, "share beta 1 1"
+    tick, begun = claimer.tick, rights.begun
+
+    def tick_once_recalled():
+        if claimer.shares._recalled_until_s or beta.state.rights.begun != begun:
+            tick()
+
+    claimer.tick, claimer.shares._epoch = tick_once_recalled, (-1, -1)
+    products = {share: replace(rights.held[seat.id].product, is_share=True)}
+    noted = ((share, "units", 0, ()),)
+    await beta.proposer.submit(NoteRights("beta", begun, noted, False, products=products))
+    await beta.proposer.submit(EndRights("beta", (seat.id,)))
+    await pool.advance(0.5)
+    assert list(beta.state.rights.held) == [share]
     return seat
 
 
 @pytest.mark.parametrize("wait", [0.0, 45.0])
-async def test_an_idle_share_is_recalled_for_a_request_that_needs_its_units(busy_pool, wait):
-    async with busy_pool as pool:
+async def test_an_idle_share_is_recalled_for_a_request_that_needs_its_units(pool, wait):
+    async with pool:
         await release(pool, await take_covered(pool))
         began_s = pool.now()
         await take(pool, "mesh", user="bob", at="gamma", wait=wait)
         assert pool.now() - began_s < 1.0
 
 
-async def test_a_recall_leaves_the_units_of_a_covered_checkout_with_its_group(busy_pool):
-    async with busy_pool as pool:
+async def test_a_recall_leaves_the_units_of_a_covered_checkout_with_its_group(pool):
+    async with pool:
         seat = await take_covered(pool)
         assert (await ask(pool, "view", user="bob", at="gamma")).code == "no_seats"
         await keep_alive(pool, 6.0, seat)
@@ -514,8 +527,8 @@ async def test_a_recall_leaves_the_units_of_a_covered_checkout_with_its_group(bu
 
 
 @pytest.mark.parametrize("fault", ["crash", "restart", "reboot", "handover", "policy"])
-async def test_a_covered_checkout_stays_paid_for(busy_pool, fault):
-    async with busy_pool as pool:
+async def test_a_covered_checkout_stays_paid_for(pool, fault):
+    async with pool:
         seat = await take_covered(pool)
         if fault == "policy":
             await install_policy(pool, "limit: mesh, for: everyone, each: 1")
@@ -532,6 +545,7 @@ async def test_a_covered_checkout_stays_paid_for(busy_pool, fault):
         elif fault != "policy":
             seat.server = "gamma"
         await keep_alive(pool, 3 * TTL_S, seat)
+        assert (await ask(pool, "view", user="bob", at="gamma")).code == "no_seats"
         assert await in_use(pool) == 21
         assert list(pool.server("gamma").state.rights.held) == [seat.id]
 

@@ -108,15 +108,13 @@ class CheckoutDryRun:
         request = CheckoutRequest(feature, count, version=version or None, client=client)
         if options:
             request.options = options.split("\n")
-        ways, shares = self._admission.pricing.list_alternatives(request), self._rights.group_shares
+        ways, shares = self._admission.pricing.list_alternatives(request), self._rights.shares
         check = await self._simulate(request, ways, client)
         if isinstance(check, Check) and check.reason == DenialCode.NO_SEATS:
             # A real checkout would recall the units that busy servers keep for ended programs.
-            kept = [
-                name for name in dict.fromkeys(w.feature for w in ways) if shares.exist_for(name)
-            ]
-            if kept:
-                await asyncio.gather(*map(shares.recall, kept))
+            keys = shares.group_counters(way.feature for way in ways)
+            if keys:
+                await shares.recall(keys)
                 check = await self._simulate(request, ways, client)
         if isinstance(check, Check):
             check.contact = self._context.state.contact_for(feature)

@@ -186,8 +186,8 @@ class SeatAcquirer:
             return False
         attempt.has_caught_up, before = True, seats.leveled
         await self._claimer.catch_up()
-        if self._claimer.group_shares.exist_for(seats.feature):
-            await self._claimer.group_shares.recall(seats.feature)
+        if keys := self._claimer.shares.group_counters([seats.feature]):
+            await self._claimer.shares.recall(keys)
         if member is None or seats.leveled < before:
             return seats.leveled < before
 

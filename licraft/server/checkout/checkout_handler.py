@@ -30,7 +30,6 @@ from licraft.server.checkout.grant_plan import (
     GrantKind,
     GrantPlan,
 )
-from licraft.server.checkout.group_shares import GroupShares
 from licraft.server.checkout.heartbeat import CheckinResult
 from licraft.server.checkout.id_generator import (
     IdGenerator,
@@ -79,7 +78,6 @@ class CheckoutHandler:
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
         retries: RetryResolver,
         shares: QuotaShares,
-        group_shares: GroupShares,
         direct_claims: DirectClaims,
         licenses: LicenseManager,
     ) -> None:
@@ -99,7 +97,6 @@ class CheckoutHandler:
         self._checkin = checkin
         self._retries = retries
         self._quota_shares = shares
-        self._group_shares = group_shares
         self._direct_claims = direct_claims
         self._ids = IdGenerator()
 
@@ -191,10 +188,7 @@ class CheckoutHandler:
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:
             self._quota_shares.end_use(id)
-            self._group_shares.end_use(id)
             return None
-        if not request.count:
-            granted.leveled_units = self._group_shares.covered_units(id)
         self._borrower.borrow_if_needed(queue)
         if is_fast_path or (not term and self._modes.can_use_fast_path(request.feature)):
             return self._responses.build_grant(granted, self._replicated.state.ttl_s)
@@ -225,16 +219,12 @@ class CheckoutHandler:
     ) -> bool:
         """Return whether a request needs only unused seats and involves no other server.
 
-        That includes a request with limits, if this method can assign it an idle share of them, and
-        a leveled one that a share of its group covers.
+        That includes a request with limits, if this method can assign it an idle share of them.
         """
         if plan.new_user:
             return False
         if (demand := plan.share_demand(options)) is not None:
-            if self._quota_shares.use_idle(id, request.count, demand):
-                return True
-            is_plain = not request.count and self._modes.can_use_fast_path(request.feature)
-            return is_plain and self._group_shares.cover(id, demand)
+            return self._quota_shares.use_idle(id, request.count, demand)
         must_offer = bool(plan.share_group) and is_publishing_enabled(self._replicated.state)
         return plan.kind is GrantKind.TAKE_UNUSED and not (plan.offers or must_offer)
 

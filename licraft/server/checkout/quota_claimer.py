@@ -50,7 +50,6 @@ from licraft.schema.events import LINGERING
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
-from licraft.server.checkout.group_shares import GroupShares, as_share
 from licraft.server.checkout.paid_request import (
     PaidRequest,
     product_name,
@@ -126,7 +125,6 @@ class QuotaClaimer:
         """
         self._unsent_releases: list[str] = []
         self.shares = QuotaShares(context, grants, rules, self._has_checkout)
-        self.group_shares = GroupShares(context, grants, self.shares, self._has_checkout)
         self._is_ledger_counted = False
         """Whether every checkout from before the shares were last reset has its own claim. Until
         then, one of the forgotten shares may be all that counts it.
@@ -134,7 +132,6 @@ class QuotaClaimer:
         self._rescans = IntervalTimer(_RESCAN_INTERVAL_S)
         self._is_backfill_scan_finished = False
         self._pending_share_claims: asyncio.Future[CommandOutcome] | None = None
-        self._pending_member_claims: asyncio.Future[CommandOutcome] | None = None
         self._backfill_scan: Iterator[list[_MissingClaim | None]] = iter(())
         self._stale_claim_scan: Iterator[str] = iter(())
         self._pending_backfill: asyncio.Future[CommandOutcome] | None = None
@@ -335,7 +332,6 @@ class QuotaClaimer:
         held = self._context.replicated.state.rights.held
         for id in ids:
             self.shares.end_use(id)
-            self.group_shares.end_use(id)
             if id in held and id not in self._releasing and self._is_claim_stale(id):
                 if not self._unsent_releases:
                     asyncio.get_running_loop().call_soon(self._send_releases)
@@ -347,23 +343,10 @@ class QuotaClaimer:
         if ended:
             # Seats that are kept for their last user are claimed before the checkout is released.
             self._claim_for_checkouts(self._grants.ledger.get(LINGERING + id) for id in ended)
-            self._keep_places_in_groups(ended)
             self._pending_release = self._submit(EndRights(self._context.name, ended))
             self._pending_release.add_done_callback(
                 lambda _: self._releasing.difference_update(ended)
             )
-
-    def _keep_places_in_groups(self, ended: Iterable[str]) -> None:
-        """On a busy server, let shares succeed leveled checkouts that are about to be released."""
-        rights = self._state.rights
-        claims = (rights.held[id] for id in ended if id in rights.held) if rights.groups else ()
-        found = [
-            _MissingClaim(share.id, share.feature, 0, (), None, product=as_share(share.member))
-            for claim in claims
-            if (share := self.group_shares.take_over(claim)) is not None
-        ]
-        if found:
-            self._submit(self._build_backfill_command(found, complete=False))
 
     def _submit(self, command: Command) -> asyncio.Future[CommandOutcome]:
         """Submit a command after any unsent releases, so that the log has them in order."""
@@ -440,22 +423,6 @@ class QuotaClaimer:
             self._pending_share_claims = claims
             # Some of the checkouts may end before they have their claims.
             claims.add_done_callback(lambda _: self.release_stale_claims([c.id for c in covered]))
-
-    def _return_closed_group_shares(self) -> None:
-        """Do the same for shares of groups."""
-        if _is_command_in_flight(self._pending_member_claims):
-            return
-        ledger, rights, returned, covered = self._grants.ledger, self._state.rights, [], []
-        for share in self.group_shares.close_due_shares():
-            member, name = share.member, self._context.name
-            kind = Product(member.feature, member.seats, member.group, member.terms)
-            ids = [id for id in share.checkouts if not rights.pays_for(id, kind, name)]
-            if not ids:
-                self.group_shares.discard(share)
-                returned.append(share.id)
-            covered += [ledger.get(id) or ledger.departing.get(id) for id in ids]
-        self.release_stale_claims(returned)
-        self._pending_member_claims = self._claim_for_checkouts(covered[:_MAX_COUNTERS_PER_COMMAND])
 
     # -- denials ------------------------------------------------------------------------------
 
@@ -665,13 +632,11 @@ class QuotaClaimer:
             return  # The previous policy used different quota counters.
         rights = self._state.rights
         if self.shares.reset_if_outdated():
-            self.group_shares.reset()
             self._is_ledger_counted = False
             self._restart_backfill_scan()
         self._return_closed_shares()
-        self._return_closed_group_shares()
         if rights.groups:
-            self.group_shares.recall_for_waiting_requests()
+            self.shares.recall_groups_for_waiters()
         is_recounting = rights.begun and self._is_recount_unfinished()
         if rights.policy or is_recounting or (rights.groups and not self._is_ledger_counted):
             self._backfill_claims()
@@ -755,7 +720,7 @@ class QuotaClaimer:
     def _missing_claim_for_checkout(self, checkout: LedgerCheckout) -> _MissingClaim | None:
         """Return the quota claim that a checkout is missing, or None if it is missing none."""
         id, feature, product = checkout.id, checkout.feature, checkout.product
-        share = self.shares.by_checkout.get(id) or self.group_shares.by_checkout.get(id)
+        share = self.shares.by_checkout.get(id)
         if share is not None and not share.is_closed:
             return None
         if (
@@ -839,8 +804,7 @@ class QuotaClaimer:
         if self._context.name not in self._state.rights.held.get(id, _NO_CLAIM).servers:
             return False
         if is_share_id(id):
-            is_known = id in self.shares.by_id or id in self.group_shares.by_id
-            return self._is_ledger_counted and not is_known
+            return self._is_ledger_counted and id not in self.shares.by_id
         return not self._has_checkout(id)
 
     def _has_checkout(self, id: str) -> bool:

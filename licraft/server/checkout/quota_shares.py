@@ -17,11 +17,11 @@ its own when it lasts longer than a second, moves, or survives a restart (see `Q
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from licraft.core.commands import TakeRight
-from licraft.core.quota import SHARE_PREFIX, share_counter
+from licraft.core.quota import SHARE_PREFIX, group_shares_key, share_counter
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.events import LINGERING
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -151,20 +151,12 @@ class QuotaShares:
             and self._rules.can_recount_limits(feature)
         ):
             return None
-        name, share_id = self._context.name, self.make_share_id()
+        name, self._serial = self._context.name, self._serial + 1
+        share_id = f"{SHARE_PREFIX}{name} {self._grants.incarnation} {self._serial}"
         self.by_id[share_id] = self.by_checkout[id] = Share(share_id, demand.limits, count, now, id)
         keys = demand.keys + tuple(map(share_counter, demand.keys))
         limits = demand.limits + tuple((share_counter(k), most - 1) for k, most in demand.limits)
         return TakeRight(name, share_id, feature, count, state.rights.policy, keys, limits, ())
-
-    def make_share_id(self) -> str:
-        """Return the claim ID for a new share."""
-        self._serial += 1
-        return f"{SHARE_PREFIX}{self._context.name} {self._grants.incarnation} {self._serial}"
-
-    def is_recalled(self, key: str) -> bool:
-        """Return whether this server may take no shares of a counter for now."""
-        return key in self._recalled_until_s
 
     def is_busy(self) -> bool:
         """Return whether this server has recently had many limited checkouts."""
@@ -270,6 +262,20 @@ class QuotaShares:
         """Return those of a request's quota counters that include shares of any server."""
         counts = self._replicated.state.rights.counts
         return [key for key in demand.keys if SHARE_PREFIX + key in counts] if demand else []
+
+    def group_counters(self, features: Iterable[str]) -> list[str]:
+        """Return the counters of the shares that keep units of these features in leveled groups.
+
+        Only servers of state version 4 create such shares.
+        """
+        counts = self._replicated.state.rights.counts
+        return [key for key in map(group_shares_key, features) if share_counter(key) in counts]
+
+    def recall_groups_for_waiters(self) -> None:
+        """Recall the shares of the units for which this server has searched the pool in vain."""
+        queues = self._grants.waiting.busy_queues()
+        short = (each.feature for each in queues if each.ready and not each.is_searching_for_seats)
+        self.start_recall(self.group_counters(short))
 
     def start_recall(self, keys: Sequence[str]) -> None:
         """Ask all servers to return their shares of these counters."""
