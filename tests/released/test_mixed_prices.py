@@ -3,6 +3,7 @@
 import pytest
 from support.processes import wait_for
 
+from licraft.core.state_version import LATEST_STATE_VERSION
 from licraft.vendor import load_private_key, make_code, read_code, write_license_file
 from released.test_upgrade import PATIENCE_S, pool, python  # noqa: F401
 
@@ -48,4 +49,4 @@ def test_prices_need_all_servers_upgraded_and_keep_old_ones_out(python, pool, tm
     pool.stop("gamma")
     pool.start("gamma", run=released)
     wait_for(lambda: not pool.running("gamma"), PATIENCE_S, "the old server exits")
-    assert "version 4" in (pool.directory / "gamma.log").read_text()
+    assert f"version {LATEST_STATE_VERSION}" in (pool.directory / "gamma.log").read_text()
