@@ -18,6 +18,7 @@ from typing import Any
 
 import msgspec
 
+from licraft.core.client_identity import ClientIdentity
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.prices import Product
 from licraft.core.rules.membership import MAX_SERVERS
@@ -39,6 +40,7 @@ A backlog keeps its checkouts in memory, and fresh memory is slower than recentl
 """
 MAX_BACKLOG = 50_000
 _MAX_CHUNK_SIZE = 5_000
+_MAX_SKIPPED_IDS = 100_000
 
 _encode = msgspec.json.Encoder().encode
 
@@ -86,6 +88,10 @@ class EventStream:
         self._older_backlog_size = 0
         self.skipped_brief = 0
         """The number of events of short checkouts that were skipped since the last tick."""
+        self.skipped_ids: deque[str] = deque(maxlen=_MAX_SKIPPED_IDS)
+        """The latest checkouts that ended without an event. They are indexed only on demand."""
+        self._skipped_index: set[str] = set()
+        self._older_skipped_index: set[str] = set()
         self._retained: deque[StoredEvent] = deque(maxlen=MAX_RETAINED)
         self._missed = 0
         self._missed_reports = IntervalTimer(1.0)
@@ -115,11 +121,24 @@ class EventStream:
         """Queue the event for a checkout that has ended. A later tick emits it."""
         if len(self.backlog) + self._older_backlog_size >= MAX_BACKLOG:
             self._missed += 1
+            self.skipped_ids.append(checkout.id)
             return
         now = self._clock.wall()
         self.backlog["-" + checkout.id] = _BacklogEntry(
             kind, now, checkout, now - checkout.granted_at_s
         )
+
+    def has_just_ended(self, id: str, client: ClientIdentity) -> bool:
+        """Return whether a checkout was checked in or revoked here, but no event says so (yet)."""
+        for backlog in (self.backlog, *self._older_backlog):
+            end = backlog.get("-" + id)
+            if isinstance(end, _BacklogEntry) and end.checkout.client.id == client.id:
+                return end.kind is not EventKind.EXPIRED
+        if len(self._skipped_index) >= _MAX_SKIPPED_IDS:
+            self._older_skipped_index, self._skipped_index = self._skipped_index, set()
+        self._skipped_index.update(self.skipped_ids)
+        self.skipped_ids.clear()
+        return id in self._skipped_index or id in self._older_skipped_index
 
     def record_repricing(self, checkout: LedgerCheckout, units: int) -> None:
         """Set a leveled checkout's part of its group's charge, and queue the event for that."""

@@ -50,6 +50,7 @@ _MAX_GENERATION_AGE_S = 7 * _DAY_S
 """The age at which a generation is rotated even if it is not full."""
 _ANONYMOUS = "-"
 """The placeholder for the client id in a tombstone key if the client has none."""
+_REQUEST_PREFIX = "request "
 _NEVER = 2**62
 _BLOCK_BYTES = 1024 * 1024
 _FINAL_END_EVENTS = (EventKind.RETURNED, EventKind.REVOKED, EventKind.OFFLINE)
@@ -116,6 +117,7 @@ class Tombstones:
         self._server = server
         self._path = path
         self._replicated = replicated
+        self._events = events
         self._clock = clock
         self._current: dict[str, float] = {}
         """The current generation: `_Tombstone.at_s` by key. `_previous` is the generation before
@@ -179,6 +181,17 @@ class Tombstones:
         """
         return self._find_tombstone_time(id) < 0
 
+    def has_request_ended(self, id: str, client: ClientIdentity) -> bool:
+        """Return whether the seats that a client requested under `id` were checked in or revoked.
+
+        Unlike `end_state`, this assumes no default, because the request may never have arrived.
+        """
+        if self._events.has_just_ended(id, client):
+            return True
+        client_key = public_client_id(client.id) or _ANONYMOUS
+        keys = id, _REQUEST_PREFIX + id
+        return any(self._find_tombstone_time(key, client_key) < 0 for key in keys)
+
     def _find_tombstone_time(self, id: str, client_key: str = "") -> float:
         """Return `_Tombstone.at_s` of the checkout's latest tombstone, or 0 if it has none."""
         at_s = self._current.get(id) or self._previous.get(id, 0.0)
@@ -205,6 +218,10 @@ class Tombstones:
         """
         client_key = f" {public_client_id(client.id) or _ANONYMOUS}" if client else ""
         self._add_tombstone(id + client_key, -self._clock.wall())
+
+    def mark_request_ended(self, id: str, client: ClientIdentity) -> None:
+        """Record the end of a request whose checkout has another ID, or outlives the request."""
+        self.mark_permanently_ended(_REQUEST_PREFIX + id, client)
 
     def mark_reacquired(self, id: str, client: ClientIdentity) -> None:
         """Record that a client has been given new seats for a checkout marked as lost.
