@@ -148,6 +148,8 @@ class _Filler:
         if isinstance(kind, type) and is_dataclass(kind):
             hints = typing.get_type_hints(kind)
             return kind(**{f.name: self.value(hints[f.name], f.name) for f in fields(kind)})
+        if issubclass(kind, tuple):
+            return kind(*(self.value(of, part) for part, of in typing.get_type_hints(kind).items()))
         if issubclass(kind, StrEnum):
             return [*kind][-1]
         if kind is bool:
