@@ -29,10 +29,10 @@ from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.denial_helpers import build_feature_denial, suggest_remedy
 from licraft.server.checkout.grant_plan import DEFAULT_OPTIONS, GrantKind, GrantPlan
-from licraft.server.checkout.paid_request import PaidRequest, original_request
 from licraft.server.checkout.product_quotas import describe_shortage, restate_for_product
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.seats.grants import GrantManager
@@ -129,28 +129,28 @@ class CheckoutDryRun:
         return check
 
     async def _simulate(
-        self, asked: CheckoutRequest, ways: list[CheckoutRequest], client: ClientInfo
+        self, asked: CheckoutRequest, ways: list[SeatRequest], client: ClientInfo
     ) -> Check | Problem:
-        if any(isinstance(way, PaidRequest) for way in ways):
+        if any(way.product is not None for way in ways):
             return await self._compare_alternatives(asked, ways, client)
-        return await self._simulate_checkout(asked, client)
+        return await self._simulate_checkout(ways[0], client)
 
     async def _compare_alternatives(
-        self, asked: CheckoutRequest, ways: list[CheckoutRequest], client: ClientInfo
+        self, asked: CheckoutRequest, ways: list[SeatRequest], client: ClientInfo
     ) -> Check | Problem:
         """Simulate each way to pay for a product, and report the one that a checkout would take."""
         checks, quotes = [], []
         for way in ways:
             request = self._admission.update_price(way, client_fields(client), DEFAULT_OPTIONS)
             if isinstance(request, Problem):
-                return _denied_result(asked, request)
+                return _denied_result(request_own_seats(asked), request)
             check = await self._simulate_checkout(request, client)
             if isinstance(check, Problem):
                 return check
             quote = Quote(request.feature, request.count, asked.count, check.granted, check.unused)
             quote.reason, quote.detail = check.reason, check.summary or check.detail
             quote.uncounted = check.uncounted
-            if isinstance(request, PaidRequest):
+            if request.price is not None:
                 quote.price = request.price.price.units_for(asked.count) or 0
                 quote.leveled = request.member is not None
                 quote.unused = await self._count_obtainable_units(request, client)
@@ -174,7 +174,7 @@ class CheckoutDryRun:
         seats = self._context.state.table.features.get(feature)
         return seats is not None and seats.is_unlimited
 
-    async def _count_obtainable_units(self, request: PaidRequest, client: ClientInfo) -> int:
+    async def _count_obtainable_units(self, request: SeatRequest, client: ClientInfo) -> int:
         """Return the most units that one checkout could get now, if no quota applied."""
         seats = self._context.state.table.features.get(request.feature)
         if seats is None or seats.status is not CodeStatus.VALID:
@@ -184,13 +184,13 @@ class CheckoutDryRun:
         own = self._max_grantable_seats(waiter, request, seats, others)
         return own + self._count_seats_in_other_pools(request)
 
-    def _count_seats_in_other_pools(self, request: CheckoutRequest) -> int:
+    def _count_seats_in_other_pools(self, request: SeatRequest) -> int:
         """Return the seats that the parent or the sites would give, if nobody waits for them."""
         is_waited_for = self._grants.queue(request.feature).ready
         may_ask = self._can_commit_borrow() and not is_waited_for
         return self._other_pools.count_for(request) if may_ask else 0
 
-    def _add_seats_in_other_pools(self, request: CheckoutRequest, way: GrantPlan, own: int) -> int:
+    def _add_seats_in_other_pools(self, request: SeatRequest, way: GrantPlan, own: int) -> int:
         """Return the `own` seats plus those from other pools, as far as the policy allows."""
         remote = self._count_seats_in_other_pools(request)
         if not remote or self._is_unlimited(request.feature):
@@ -204,14 +204,14 @@ class CheckoutDryRun:
         most = min(own + remote, max(request.count, MAX_COUNT))
         return max(own, bisect_left(range(1, most + 1), True, key=is_refused))
 
-    def _count_affordable_seats(self, request: PaidRequest, client: ClientInfo, units: int) -> int:
+    def _count_affordable_seats(self, request: SeatRequest, client: ClientInfo, units: int) -> int:
         """Return the most seats of a product that one checkout could get at a request's price."""
-        key, who = request.price.key, client_fields(client)
+        key, who = request.price.key if request.price else "", client_fields(client)
 
         def is_denied(count: int) -> bool:
             asked = replace(request.asked, count=count)
             paid = self._admission.pricing.find_request(asked, request.feature, key, may_level=True)
-            if paid is None or paid.price.key != key:
+            if paid is None or paid.price is None or paid.price.key != key:
                 return True
             plan = self._admission.admit(paid, who)
             if isinstance(plan, Problem) or (plan.needs_seats and paid.count > units):
@@ -222,9 +222,7 @@ class CheckoutDryRun:
 
         return bisect_left(range(1, MAX_COUNT + 1), True, key=is_denied)
 
-    async def _simulate_checkout(
-        self, request: CheckoutRequest, client: ClientInfo
-    ) -> Check | Problem:
+    async def _simulate_checkout(self, request: SeatRequest, client: ClientInfo) -> Check | Problem:
         feature, count, state = request.feature, request.count, self._context.state
         seats = state.table.features.get(feature)
         if seats is None:
@@ -281,7 +279,7 @@ class CheckoutDryRun:
         left, competing = seats.shown_in_service - in_use, max(0, waiting - len(held_back))
         free = max(0, left - seats.commuters + seats.leveled)
         is_explained = refusal is not None or denied.cause == SEATS_MOVING
-        if not is_explained and free < count and isinstance(request, PaidRequest):
+        if not is_explained and free < count and request.product is not None:
             denied.detail = describe_shortage(request, seats, free, self._answers.site)
             denied.summary = denied.detail
         elif (
@@ -305,17 +303,17 @@ class CheckoutDryRun:
         check.place = await self._queue.get_queue_position(feature, own_turn)
         check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
         check.usual = self._queue.median_wait_s(feature)
-        held = original_request(request).feature if check.cause == PRODUCT_CAP else feature
+        held = request.asked.feature if check.cause == PRODUCT_CAP else feature
         holders = await self._views.list_checkouts(held, None, None, limit=MAX_HOLDERS)
         if isinstance(holders, AuthorizationList):
             check.holders = holders.authorizations
         return check
 
-    def _explain_missing_feature(self, request: CheckoutRequest) -> Problem:
+    def _explain_missing_feature(self, request: SeatRequest) -> Problem:
         """Return the denial for a feature that has no seats: no price fits, or it is unknown."""
         feature, state = request.feature, self._context.state
         if self._admission.pricing.is_product(feature):
-            return self._admission.pricing.explain_denial(request)
+            return self._admission.pricing.explain_denial(request.asked)
         unknown = self._answers.unknown_feature_error(feature, state)
         names = chain(state.table.features, self._views.products.names)
         if near := _suggest_feature_names(feature, names):
@@ -323,7 +321,7 @@ class CheckoutDryRun:
         return unknown
 
     async def _is_blocked_by_quota(
-        self, waiter: Waiter, request: CheckoutRequest, plan: GrantPlan
+        self, waiter: Waiter, request: SeatRequest, plan: GrantPlan
     ) -> bool:
         """Return whether a quota blocks a request, after recalling shares as a checkout would."""
         if self._standings.check_quotas(waiter, request, plan).blocker is None:
@@ -332,7 +330,7 @@ class CheckoutDryRun:
         return self._standings.check_quotas(waiter, request, plan).blocker is not None
 
     def _simulate_seat_reuse(
-        self, request: CheckoutRequest, way: GrantPlan, seats: FeatureSeats
+        self, request: SeatRequest, way: GrantPlan, seats: FeatureSeats
     ) -> Check:
         """Return the dry-run result for a checkout that would reuse the user's existing seat.
 
@@ -418,7 +416,7 @@ class CheckoutDryRun:
     def _max_grantable_seats(
         self,
         waiter: Waiter,
-        request: CheckoutRequest,
+        request: SeatRequest,
         seats: FeatureSeats,
         others: dict[str, LendableSeats],
     ) -> int:
@@ -515,11 +513,11 @@ class CheckoutDryRun:
         return " and ".join(said)
 
 
-def _denied_result(request: CheckoutRequest, problem: Problem) -> Check:
+def _denied_result(request: SeatRequest, problem: Problem) -> Check:
     """Build the dry-run result for a request that would be denied with `problem`."""
-    help = suggest_remedy(request, problem)
-    if isinstance(request, PaidRequest):
-        problem = restate_for_product(request, problem)
+    counted = CheckoutRequest(request.feature, request.count, version=request.version)
+    help = suggest_remedy(counted, problem)
+    problem = restate_for_product(request, problem)
     return Check(
         request.feature,
         request.count,

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from math import inf
 
 from licraft.core.pool_held_seats import HoldPurpose, PoolHeldSeats
-from licraft.schema.checkouts import CheckoutRequest
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.context import ServerContext
 from licraft.server.seats.ledger_messages import LargestCheckoutQuery, ReportedCheckout
 from licraft.server.seats.ledger_sync import LedgerSync, rank_by_size
@@ -45,7 +45,7 @@ class LargestHolders:
         self._ledgers = ledgers
         self._searches: dict[str, _Search] = {}
 
-    async def describe(self, request: CheckoutRequest) -> str:
+    async def describe(self, request: SeatRequest) -> str:
         """Return a text such as `ann has held 25 for mesh since 09:10 UTC`, or "" for nobody."""
         feature, began_s = request.feature, self._context.now()
         search = self._searches.get(feature)

@@ -31,17 +31,12 @@ from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.id_generator import strip_generated_id
 from licraft.server.checkout.job_steps import JobStepManager
-from licraft.server.checkout.paid_request import (
-    PaidRequest,
-    original_request,
-    product_name,
-    product_of,
-)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.checkout.site_demand import DemandPublisher
 from licraft.server.checkout.wait_evaluator import GrantPlans, WaitEvaluator, list_needed_seats
 from licraft.server.consensus.table_publisher import TablePublisher
@@ -169,7 +164,7 @@ class SeatAcquirer:
             self._grants.queue(done[0].feature).denied += 1
         return done
 
-    async def _have_groups_changed(self, attempt: AcquireAttempt, request: CheckoutRequest) -> bool:
+    async def _have_groups_changed(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
         """Before a denial, wait for changes to groups that are under way on other servers.
 
         The search for seats does not reveal those. Return whether units have become free, or the
@@ -177,7 +172,7 @@ class SeatAcquirer:
         """
         state, member = (
             self._context.state,
-            request.member if isinstance(request, PaidRequest) else None,
+            request.member,
         )
         seats = state.table.features.get(request.feature)
         if seats is None or attempt.has_caught_up or attempt.timeouts.resumes:
@@ -218,15 +213,15 @@ class SeatAcquirer:
 
         A client that was already waiting, on any server, gets its earlier queue position back.
         """
-        id, seats = acquire_request.parts[0].id or "", dict[str, int]()
+        id, seats = acquire_request.parts[0].id, dict[str, int]()
         id += f"/{acquire_request.rank}" if acquire_request.rank else ""
         for part in acquire_request.parts:
             seats[part.feature] = seats.get(part.feature, 0) + part.count
         now = self._context.now()
         waited = [
-            self._denials.record_wait(strip_generated_id(original_request(part)))
+            self._denials.record_wait(strip_generated_id(part.asked))
             for part in acquire_request.parts
-            if part.waited
+            if part.asked.waited
         ]
         waiter = self._waiting.resume_held_position(
             id, acquire_request.client, seats
@@ -310,10 +305,10 @@ class SeatAcquirer:
             return None
         return await self._commit_prerequisites_then_grant(attempt, plans)
 
-    def _find_part_to_deny(self, attempt: AcquireAttempt, feature: str) -> CheckoutRequest:
+    def _find_part_to_deny(self, attempt: AcquireAttempt, feature: str) -> SeatRequest:
         """Return the request for all the seats of `feature` that an attempt has waited for."""
         parts = list(attempt.acquire_request.parts)
-        if any(part.booking or isinstance(part, PaidRequest) for part in parts):
+        if any(part.booking or part.product is not None for part in parts):
             plans = self.evaluator.plan_all(attempt)
             parts = ([] if isinstance(plans, tuple) else list_needed_seats(plans)) + parts
         return next((part for part in parts if part.feature == feature), parts[0])
@@ -377,7 +372,7 @@ class SeatAcquirer:
         waiter.set_aside = partial(context.run, self._set_aside_all_seats, attempt)
         if is_new and waits:
             for part in acquire_request.parts:
-                self._denials.record_wait(strip_generated_id(original_request(part)))
+                self._denials.record_wait(strip_generated_id(part.asked))
             if acquire_request.is_counted:
                 self._announce(waiter)
         elif (
@@ -434,7 +429,7 @@ class SeatAcquirer:
         return keys
 
     async def _check_quotas_at_deadline(
-        self, attempt: AcquireAttempt, request: CheckoutRequest, plan: GrantPlan
+        self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> Problem | bool:
         """Decide whether quotas still block a request that may not wait any longer.
 
@@ -467,13 +462,13 @@ class SeatAcquirer:
             return denial
         # The log may contain checkins that this server has not applied yet, so propose the claim
         # and let the state machine decide. A leveled claim cannot be made without its seats.
-        if _is_leveled(request) or plan.freed < 0:
+        if request.is_leveled or plan.freed < 0:
             attempt.was_rejected = True
             await self._claimer.catch_up()
             return False
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
-    def _find_quota_denial(self, request: CheckoutRequest, plan: GrantPlan) -> Problem | None:
+    def _find_quota_denial(self, request: SeatRequest, plan: GrantPlan) -> Problem | None:
         """Return a denial if a quota or the job's booking is too full, otherwise None."""
         if plan.kind is GrantKind.BOOKED and request.booking:
             return self._steps.check_availability(request, request.booking)
@@ -485,7 +480,7 @@ class SeatAcquirer:
     # -- committing -------------------------------------------------------------------------
 
     async def _commit_prerequisites(
-        self, attempt: AcquireAttempt, request: CheckoutRequest, plan: GrantPlan
+        self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> Problem | bool:
         """Obtain what a request needs from the pool before its seats can be granted.
 
@@ -509,22 +504,22 @@ class SeatAcquirer:
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
     async def _claim_quota_or_booked_seats(
-        self, attempt: AcquireAttempt, request: CheckoutRequest, plan: GrantPlan
+        self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> Problem | bool:
         """Commit the quota claim that a request needs, or take seats from its job's booking.
 
         Return True if the request may proceed, False if the caller must evaluate it again from the
         start, or a denial.
         """
-        id, client = request.id or "", attempt.acquire_request.client
+        id, client = request.id, attempt.acquire_request.client
         if plan.kind is GrantKind.BOOKED:
             effect = await self._steps.take_booked_seats(
-                id, request.feature, request.count, client, product_of(request)
+                id, request.feature, request.count, client, request.product
             )
         elif plan.demand is None or id in attempt.claimed_ids:
             return True
         else:
-            if _is_leveled(request):
+            if request.is_leveled:
                 if request.count and not attempt.has_seats_for(request):
                     return False
                 attempt.hand_over_seats(request)
@@ -542,7 +537,7 @@ class SeatAcquirer:
             return effect
         if effect is CommandEffect.DONE:
             if plan.kind is GrantKind.BOOKED:
-                attempt.booked_ids[original_request(request).feature] = id
+                attempt.booked_ids[request.asked.feature] = id
             else:
                 attempt.claimed_ids.add(id)
             return True
@@ -603,13 +598,13 @@ class SeatAcquirer:
         return [self._grant_one_feature(attempt, request, way) for request, way in plans]
 
     def _grant_one_feature(
-        self, attempt: AcquireAttempt, request: CheckoutRequest, plan: GrantPlan
+        self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
     ) -> AcquiredCheckout:
         acquire_request, checkout, kind, id = (
             attempt.acquire_request,
             plan.checkout,
             plan.kind,
-            request.id or "",
+            request.id,
         )
         if kind is GrantKind.TRY_OFFERS:
             return attempt.remote_shares[request.feature]
@@ -622,7 +617,7 @@ class SeatAcquirer:
         if checkout is None or plan.needs_seats:
             now = self._context.now()
             waited_s = now - attempt.waiter.began_s if attempt.has_waited else 0.0
-            at_cap = attempt.has_just_waited_at_cap(product_name(request), now)
+            at_cap = attempt.has_just_waited_at_cap(request.product_name, now)
             checkout = attempt.grant(request, details, waited_s, at_cap)
         elif kind is GrantKind.REPLACE:
             checkout = self._grants.replace_checkout(
@@ -637,19 +632,13 @@ class SeatAcquirer:
             return AcquiredCheckout(
                 request,
                 checkout,
-                GrantKind.BOOKED
-                if original_request(request).feature in attempt.booked_ids
-                else kind,
+                GrantKind.BOOKED if request.asked.feature in attempt.booked_ids else kind,
             )
         if acquire_request.options.may_share:
             # Other clients may still hold tokens for a reacquired checkout.
             sharing.start_sharing(checkout, request.client, known=not acquire_request.is_failover)
         self._borrower.borrow_if_needed(self._grants.queue(request.feature), acquire_request.reason)
         return AcquiredCheckout(request, checkout, kind)
-
-
-def _is_leveled(request: CheckoutRequest) -> bool:
-    return isinstance(request, PaidRequest) and request.product.is_leveled
 
 
 def _superseded(attempt: AcquireAttempt) -> DeniedRequest:

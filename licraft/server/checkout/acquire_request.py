@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.ledger import LedgerCheckout
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.fields import SLICE_S
 from licraft.schema.problems import Problem
 from licraft.server.checkout.grant_plan import DEFAULT_OPTIONS, AdmissionOptions, GrantKind
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.seats.feature_queue import SEARCH_TIMEOUT_S
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import SeatOffer
@@ -46,7 +46,7 @@ class AcquireRequest:
     up to `wait_s`. If `since` is set, it is queued as if it had arrived at that Raft log index.
     """
 
-    parts: Sequence[CheckoutRequest]
+    parts: Sequence[SeatRequest]
     client: ClientIdentity
     wait_s: float
     reason: BorrowReason = BorrowReason.REQUEST
@@ -73,13 +73,13 @@ class AcquiredCheckout:
     `server` is set only if the request shares a seat that another server holds.
     """
 
-    request: CheckoutRequest
+    request: SeatRequest
     checkout: LedgerCheckout
     kind: GrantKind
     server: str = ""
 
 
-DeniedRequest = tuple[CheckoutRequest, Problem]
+DeniedRequest = tuple[SeatRequest, Problem]
 """A request that gets no seats, and its denial."""
 
 
@@ -139,7 +139,7 @@ class AcquireAttempt:
         self._incarnation = 0
         self._seats_set_aside: dict[str, int] = {}
 
-    def set_aside(self, requests: Sequence[CheckoutRequest]) -> None:
+    def set_aside(self, requests: Sequence[SeatRequest]) -> None:
         """Hold unused seats for `requests`, so that no other request can take them.
 
         The caller must have checked that the seats are available.
@@ -152,7 +152,7 @@ class AcquireAttempt:
             held = self._seats_set_aside.get(request.feature, 0)
             self._seats_set_aside[request.feature] = held + request.count
 
-    def has_seats_for(self, request: CheckoutRequest) -> bool:
+    def has_seats_for(self, request: SeatRequest) -> bool:
         """Return whether this attempt holds enough unused seats to grant `request`.
 
         Seats do not count if this server has left service and reentered it since they were held.
@@ -160,7 +160,7 @@ class AcquireAttempt:
         same = self._incarnation == self._grants.incarnation
         return same and self._seats_set_aside.get(request.feature, 0) >= request.count
 
-    def hand_over_seats(self, request: CheckoutRequest) -> None:
+    def hand_over_seats(self, request: SeatRequest) -> None:
         """Leave it to the caller to use or release the seats that are held for `request`."""
         if request.count:
             self._seats_set_aside[request.feature] -= request.count
@@ -181,13 +181,13 @@ class AcquireAttempt:
         )
 
     def grant(
-        self, request: CheckoutRequest, details: TokenDetails, waited_s: float, at_cap: bool
+        self, request: SeatRequest, details: TokenDetails, waited_s: float, at_cap: bool
     ) -> LedgerCheckout:
         """Grant `request` the seats that `set_aside` has held for it."""
         self.hand_over_seats(request)
         queue, id, client = (
             self._grants.queue(request.feature),
-            request.id or "",
+            request.id,
             self.acquire_request.client,
         )
         return self._grants.grant_set_aside_seats(

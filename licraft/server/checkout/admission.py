@@ -32,20 +32,15 @@ from licraft.server.checkout.grant_plan import (
 )
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.named_users import restrict_plan
-from licraft.server.checkout.paid_request import (
-    PaidRequest,
-    original_request,
-    product_name,
-    product_of,
-)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.product_quotas import describe_price, describe_shortage
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder, explain_borrowing_limit
 from licraft.server.checkout.seat_modes import SeatModes
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.server.license.code_selection import CodeSelector, filter_for_request
+from licraft.server.license.code_selection import CodeRequest, CodeSelector, filter_for_request
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.checkout_ownership import find_client_checkout, is_same_request
 from licraft.server.seats.grants import GrantManager
@@ -87,7 +82,7 @@ class AdmissionController:
 
     def admit(
         self,
-        request: CheckoutRequest,
+        request: SeatRequest,
         client: ClientIdentity,
         id: str = "",
         options: AdmissionOptions = DEFAULT_OPTIONS,
@@ -101,39 +96,54 @@ class AdmissionController:
         `id` is the checkout ID, if the client sent one. `claim_id` names a quota claim that may
         already be committed for this request.
         """
-        plan = self._plan_grant(request, client, id, options, claim_id)
+        return self.admit_body(request.asked, request, client, id, options, claim_id)
+
+    def admit_body(
+        self,
+        asked: CheckoutRequest,
+        request: SeatRequest | None,
+        client: ClientIdentity,
+        id: str,
+        options: AdmissionOptions,
+        claim_id: str = "",
+    ) -> GrantPlan | Problem:
+        """Do the same as `admit`, but let the fast path omit the `request` for own seats."""
+        feature = asked.feature if request is None else request.feature
+        plan = self._plan_grant(asked, request, client, id, options, claim_id)
         state, site = self._replicated.state, self._responses.site
         if site is not None and isinstance(plan, GrantPlan):
-            return site.check_can_grant(request.feature) or plan
+            return site.check_can_grant(feature) or plan
         if state.named_users and isinstance(plan, GrantPlan):
-            return restrict_plan(state, request.feature, client.user, plan)
+            return restrict_plan(state, feature, client.user, plan)
         return plan
 
     def _plan_grant(
         self,
-        request: CheckoutRequest,
+        asked: CheckoutRequest,
+        request: SeatRequest | None,
         client: ClientIdentity,
         id: str,
         options: AdmissionOptions,
         claim_id: str,
     ) -> GrantPlan | Problem:
         state, grants = self._replicated.state, self._grants
-        feature, product, asked = request.feature, "", request
-        if isinstance(request, PaidRequest):
-            product, asked = request.product.feature, request.asked
+        counted: CodeRequest = asked
+        feature, product = asked.feature, ""
+        if request is not None and request.product is not None:
+            counted, feature, product = request, request.feature, request.product.feature
         seats = state.table.features.get(feature)
         if seats is None and self.pricing.is_product(feature):
-            return self.pricing.explain_denial(request)
+            return self.pricing.explain_denial(asked)
         if product and not self._licenses.is_verified(product):
             summary = "this server cannot verify its price code"
             return build_feature_denial(403, DenialCode.NOT_LICENSED, product, summary)
-        if request.booking and self._steps.has_booking(request.booking, asked.feature):
-            return self._steps.admit(request, request.booking, client)
+        if asked.booking and self._steps.has_booking(asked.booking, asked.feature):
+            return self._steps.admit(request or request_own_seats(asked), asked.booking, client)
         if seats is None:
             return self._responses.unknown_feature_error(feature, state)
-        denial = self._responses.check_license(seats, request.version)
-        if denial is None and request.options:
-            denial = self._check_required_options(request)
+        denial = self._responses.check_license(seats, None if product else asked.version)
+        if denial is None and asked.options and not product:
+            denial = self._check_required_options(asked)
         if denial is not None:
             return denial
         if id and (grants.ledger.get(id) is not None or grants.has_moved_away(id)):
@@ -149,30 +159,32 @@ class AdmissionController:
         if state.policy.number and not options.is_reacquiring:
             at_s = options.policy_time_s
             denial = (
-                self._rules.check_product_access(feature, product, request.client, at_s)
+                self._rules.check_product_access(feature, product, asked.client, at_s)
                 if product
-                else self._rules.check_access(feature, request.client, at_s)
+                else self._rules.check_access(feature, asked.client, at_s)
             )
             if denial is not None:
                 return denial
         is_special = (
             options.instead_of
             or options.code_filter
-            or self._has_license_quota(request, seats)
-            or (product and self._has_product_quota(request, seats))
+            or self._has_license_quota(counted, seats)
+            or (request is not None and self._has_product_quota(request, seats))
         )
         if not is_special and self._modes.can_use_fast_path(feature):
             demand = (
-                self._rules.quota_demand(feature, request.client, product)
+                self._rules.quota_demand(feature, asked.client, product)
                 if state.rights.policy
                 else None
             )
             if demand is None or (
-                claim_id and self._claimer.has_claim(claim_id, request.count, demand)
+                claim_id and self._claimer.has_claim(claim_id, (request or asked).count, demand)
             ):
                 return FAST_PATH_PLAN
             return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
-        return self._build_grant_plan(request, client, seats, options, claim_id)
+        return self._build_grant_plan(
+            request or request_own_seats(asked), client, seats, options, claim_id
+        )
 
     def count_obtainable_seats(self, feature: str) -> int:
         """Return the most seats that are worth waiting for. A site can lease more than it has."""
@@ -190,7 +202,7 @@ class AdmissionController:
         summary = f"no license code{version} has {' and '.join(request.options or ())}"
         return build_feature_denial(403, DenialCode.NOT_LICENSED, request.feature, summary)
 
-    def _has_license_quota(self, request: CheckoutRequest, seats: FeatureSeats) -> bool:
+    def _has_license_quota(self, request: CodeRequest, seats: FeatureSeats) -> bool:
         """Return whether the license might require a quota claim for the request.
 
         That is possible if the feature is licensed in several versions or with different options,
@@ -202,9 +214,9 @@ class AdmissionController:
             return self.codes.select_for_request(request).needs_claim
         return seats.feature in self._licenses.terms.different_options
 
-    def _has_product_quota(self, request: CheckoutRequest, seats: FeatureSeats) -> bool:
+    def _has_product_quota(self, request: SeatRequest, seats: FeatureSeats) -> bool:
         """Return whether a request for a product needs more than its units, or needs none."""
-        if not isinstance(request, PaidRequest):
+        if request.product is None:
             return False
         product = request.product
         if product.group or not request.count or product.feature in seats.capped_products:
@@ -216,25 +228,24 @@ class AdmissionController:
 
     def update_price(
         self,
-        request: CheckoutRequest,
+        request: SeatRequest,
         client: ClientIdentity,
         options: AdmissionOptions,
-        earlier: Sequence[CheckoutRequest] = (),
-    ) -> CheckoutRequest | Problem:
+        earlier: Sequence[SeatRequest] = (),
+    ) -> SeatRequest | Problem:
         """Return a request for the units that it needs now, or a denial if it has no price.
 
         `earlier` lists the other parts of the same request, which are granted before it.
         """
         new = self.pricing.update(request, may_level=options.may_share)
-        if not isinstance(new, PaidRequest) or new.member is None:
+        if isinstance(new, Problem) or new.member is None:
             return new
         if self._claimer.has_joined(new):
             return structs.replace(new, count=0)
         members = [
             each.member
             for each in earlier
-            if isinstance(each, PaidRequest)
-            and each.member is not None
+            if each.member is not None
             and each.member.group == new.member.group
             and not self._claimer.has_joined(each)
         ]
@@ -242,26 +253,26 @@ class AdmissionController:
         return self.pricing.with_group_cost(new, old.id if old else "", members)
 
     def _find_old_checkout(
-        self, request: CheckoutRequest, client: ClientIdentity, options: AdmissionOptions
+        self, request: SeatRequest, client: ClientIdentity, options: AdmissionOptions
     ) -> LedgerCheckout | None:
         """Return the checkout that a request replaces, or whose lingering seats it can reuse."""
         if options.instead_of:
             return self._find_replaceable_checkout(options.instead_of)
         seats, product = (
             self._replicated.state.table.features.get(request.feature),
-            product_of(request),
+            request.product,
         )
         if seats is None or seats.excess_seats:
             return None
         count = 0 if product is not None and product.is_leveled else request.count
         wanted = options.code_filter or filter_for_request(request)
         return self._modes.lingering.find_lingering_checkout(
-            request.feature, count, client, wanted, product_name(request)
+            request.feature, count, client, wanted, request.product_name
         )
 
     def _build_grant_plan(
         self,
-        request: CheckoutRequest,
+        request: SeatRequest,
         client: ClientIdentity,
         seats: FeatureSeats,
         options: AdmissionOptions,
@@ -271,7 +282,7 @@ class AdmissionController:
         feature, instead_of, shares = request.feature, options.instead_of, options.may_share
         is_plain = self._modes.can_use_fast_path(feature)
         share_group, wanted = "", options.code_filter or filter_for_request(request)
-        product = product_of(request)
+        product = request.product
         if not is_plain and shares and product is None:
             sharing = self._modes.sharing
             names = sharing.sharing_attributes(feature, request.client)
@@ -317,7 +328,7 @@ class AdmissionController:
             does, old, demand, takes, groups, offers, share_group, freed, is_over_quota
         )
 
-    def _is_over_quota(self, request: CheckoutRequest, demand: QuotaDemand | None) -> bool:
+    def _is_over_quota(self, request: SeatRequest, demand: QuotaDemand | None) -> bool:
         """Return whether a quota is already exceeded, so that even lingering seats cannot help."""
         if demand is None:
             return False
@@ -341,7 +352,7 @@ class AdmissionController:
 
     def build_token_details(
         self,
-        request: CheckoutRequest,
+        request: SeatRequest,
         term: CheckoutTerm | None,
         options: AdmissionOptions,
         claim_id: str = "",
@@ -352,18 +363,18 @@ class AdmissionController:
         time limit inherited from a checkout that this request replaces, and `claim_id` names the
         request's quota claim, if it has one.
         """
-        feature, wanted, product = request.feature, options.code_filter, product_of(request)
+        feature, wanted, product = request.feature, options.code_filter, request.product
         wants_proof = bool(request.nonce) if wanted is None else wanted.vendors is not None
         key, is_proved = "", False
         if term is not None and options.instead_of:
             replaced = decode_trusted_token(options.instead_of).requested[0]
-            if replaced != original_request(request).feature:
+            if replaced != request.asked.feature:
                 term = None  # Another alternative was granted.
         if (lost := options.lost) is not None:
             key, is_proved = self.codes.terms_of(claim_id, lost), lost.is_proved
         elif wants_proof or feature in self._licenses.terms.different_options:
             selection = (
-                self.codes.select_for_request(request)
+                self.codes.select_for_request(request if product else request.asked)
                 if wanted is None
                 else self.codes.select(feature, wanted)
             )
@@ -376,9 +387,11 @@ class AdmissionController:
             )
         elif not key and len(seats.versions) < 2 and product is None:
             return ()
-        return build_details(request_details(request), term, key, is_proved, product)
+        return build_details(
+            request_details(request.client, request.version), term, key, is_proved, product
+        )
 
-    def build_denial(self, code: DenialCode, request: CheckoutRequest) -> Problem:
+    def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""
         feature, state = request.feature, self._replicated.state
         seats = state.table.features.get(feature)
@@ -391,12 +404,12 @@ class AdmissionController:
         denial = self._responses.build_denial(
             code, seats, request.count, used + seats.leveled, waiting
         )
-        if code is DenialCode.NO_SEATS and isinstance(request, PaidRequest) and not denial.cause:
+        if code is DenialCode.NO_SEATS and request.product is not None and not denial.cause:
             self._describe_missing_units(denial, request, seats)
         return denial
 
     def _describe_missing_units(
-        self, denial: Problem, request: PaidRequest, seats: FeatureSeats
+        self, denial: Problem, request: SeatRequest, seats: FeatureSeats
     ) -> None:
         """Make a denial say what a product costs, and how many units are free."""
         # The search for units has brought all that are unused to this server.

@@ -16,7 +16,6 @@ from itertools import product
 from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import (
@@ -26,8 +25,8 @@ from licraft.server.checkout.acquire_request import (
     Race,
 )
 from licraft.server.checkout.admission import AdmissionController
-from licraft.server.checkout.paid_request import PaidRequest, original_request
 from licraft.server.checkout.product_quotas import restate_for_product
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.seats.checkout_ownership import is_same_request
 from licraft.server.seats.grants import GrantManager
 
@@ -36,7 +35,7 @@ MAX_QUEUED_WAYS = 16
 _MAX_REASONS = 3
 _CAPACITY_DENIALS = (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
 
-Choices = Sequence[Sequence[CheckoutRequest]]
+Choices = Sequence[Sequence[SeatRequest]]
 """For each requested feature, the requests that could serve it, best first."""
 _Result = list[AcquiredCheckout] | DeniedRequest
 
@@ -58,7 +57,9 @@ class AlternativeAcquirer:
         if combinations == 1:
             return await self._acquirer.acquire_all(replace(request, parts=[c[0] for c in choices]))
         # A request that has waited before must not give up its queue positions.
-        is_resumed = request.wait_s and request.parts[0].waited and combinations <= MAX_QUEUED_WAYS
+        is_resumed = (
+            request.wait_s and request.parts[0].asked.waited and combinations <= MAX_QUEUED_WAYS
+        )
         if not is_resumed:
             result = await self._try_in_order(request, choices)
             if isinstance(result, list) or not (request.wait_s and _may_change(result[1])):
@@ -70,18 +71,18 @@ class AlternativeAcquirer:
         return await self._wait_for_first(request, ways)
 
     def _drop_hopeless(
-        self, request: AcquireRequest, choices: Sequence[CheckoutRequest]
-    ) -> Sequence[CheckoutRequest]:
+        self, request: AcquireRequest, choices: Sequence[SeatRequest]
+    ) -> Sequence[SeatRequest]:
         """Return the choices that free seats would satisfy, or else the one to be denied."""
         if len(choices) == 1:
             return choices
         known, features = (
-            self._grants.ledger.get(choices[0].id or ""),
+            self._grants.ledger.get(choices[0].id),
             self._grants.state.table.features,
         )
         admitted, possible = [], []
         for choice in choices:
-            asked = original_request(choice)
+            asked = choice.asked
             if known and is_same_request(known, asked.feature, asked.count, request.client):
                 return [choice]  # The request is a repetition.
             plan = self._admission.admit(choice, request.client, "", request.options)
@@ -103,10 +104,10 @@ class AlternativeAcquirer:
             if isinstance(result, list) or _ends_request(result[1]):
                 return result
             denials.append(result)
-            denied = original_request(result[0]).feature
+            denied = result[0].asked.feature
             # Another part that takes the same seats can also make room.
             rivals = sorted(
-                (original_request(part).feature != denied, -index)
+                (part.asked.feature != denied, -index)
                 for index, part in enumerate(parts)
                 if part.feature == result[0].feature and ranks[index] + 1 < len(choices[index])
             )
@@ -119,7 +120,7 @@ class AlternativeAcquirer:
         return part, problem
 
     async def _wait_for_first(
-        self, request: AcquireRequest, ways: Sequence[Sequence[CheckoutRequest]]
+        self, request: AcquireRequest, ways: Sequence[Sequence[SeatRequest]]
     ) -> _Result:
         """Wait in all `ways` at once."""
         race = Race()
@@ -166,8 +167,7 @@ def _combine_denials(denials: Sequence[DeniedRequest]) -> DeniedRequest:
     """Return the first denial that waiting could cure, with the reasons of the others."""
     (request, problem), *others = sorted(denials, key=lambda each: not _may_change(each[1]))
     reasons = [
-        (restate_for_product(part, other) if isinstance(part, PaidRequest) else other).detail
-        for part, other in others[: _MAX_REASONS - 1]
+        restate_for_product(part, other).detail for part, other in others[: _MAX_REASONS - 1]
     ]
     more = "".join(f"; {reason}" for reason in reasons)
     summary = problem.summary and problem.summary + more

@@ -38,15 +38,12 @@ from licraft.server.checkout.id_generator import (
     strip_generated_id,
 )
 from licraft.server.checkout.license_proofs import ProofIssuer
-from licraft.server.checkout.paid_request import (
-    PaidRequest,
-    original_request,
-)
 from licraft.server.checkout.product_quotas import restate_for_product
 from licraft.server.checkout.quota_shares import QuotaShares
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.retries import RetryResolver
 from licraft.server.checkout.seat_modes import SeatModes
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.consensus.table_publisher import is_publishing_enabled
 from licraft.server.events.denials import DenialTracker
@@ -83,7 +80,7 @@ class CheckoutHandler:
     ) -> None:
         self._licenses = licenses
         self._alternatives = AlternativeAcquirer(grants, admission, acquirer)
-        self.describe_holders: Callable[[PaidRequest], Awaitable[str]] | None = None
+        self.describe_holders: Callable[[SeatRequest], Awaitable[str]] | None = None
         """A hook that says who holds the units that a request was denied, or returns ""."""
         self._replicated = replicated
         self._admission = admission
@@ -104,8 +101,8 @@ class CheckoutHandler:
         self,
         request: CheckoutRequest,
         instead_of: str = "",
-        shares: bool = True,
         is_proved: bool = False,
+        way: SeatRequest | None = None,
         code_filter: CodeFilter | None = None,
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
         """Grant seats of one feature, and return the HTTP status and body.
@@ -113,10 +110,10 @@ class CheckoutHandler:
         The status is 201 for a new checkout, and 200 for a retry of a request that was already
         granted. Any other status is a denial.
 
-        `instead_of` is the token of a checkout whose seats the request may reuse. `shares` allows
-        the request to share seats with other clients. If the request has a nonce, a signed license
-        proof is added to the response; pass `is_proved` if the caller adds that proof itself.
-        `code_filter` is for unshared offline checkouts, which require more of their license code.
+        `instead_of` is the token of a checkout whose seats the request may reuse. If the request
+        has a nonce, a signed license proof is added to the response; pass `is_proved` if the caller
+        adds that proof itself. `way` and `code_filter` are for offline checkouts, which choose how
+        to pay, share no seats, and require more of their license code.
         """
         if request.retry:
             return self._retry_checkout(request)
@@ -126,7 +123,7 @@ class CheckoutHandler:
             return self._replace_checkout(request, request.instead_of)
         denial = self._responses.check_can_grant()
         if denial is not None:
-            return self._deny(request, denial)
+            return self._deny(way or request_own_seats(request), denial)
         client = client_fields(request.client)
         grants = self._grants
         id, sent = request.id, ""
@@ -136,55 +133,64 @@ class CheckoutHandler:
             id = sent = public_checkout_id(id, client.id)
         else:
             client = self._ids.ensure_client_id(client, instead_of)
-            asked = original_request(request)
-            id = sent = grants.choose_checkout_id(id, asked.feature, asked.count, client)
+            id = sent = grants.choose_checkout_id(id, request.feature, request.count, client)
         options = (
             DEFAULT_OPTIONS
-            if shares and not instead_of
-            else self._build_options(request, instead_of, shares, code_filter)
+            if way is None and not instead_of
+            else self._build_options(request, instead_of, code_filter)
         )
         term = self._inherit_time_limit(request, instead_of) if instead_of else None
         if isinstance(term, Problem):
-            return self._deny(request, term)
-        if shares and (request.feature in self._licenses.terms.prices or request.alternatives):
+            return self._deny(request_own_seats(request), term)
+        if way is None and (request.feature in self._licenses.terms.prices or request.alternatives):
             ways = self._admission.pricing.list_alternatives(request)
             if len(ways) > 1:
-                ways = [msgspec.structs.replace(way, id=id) for way in ways]
+                ways = [msgspec.structs.replace(each, id=id) for each in ways]
                 first = AcquireRequest(ways[:1], client, request.wait, options=options, term=term)
                 return self._acquire_single_feature(first, [ways])
-            request = ways[0]
-        plan = self._admission.admit(request, client, sent, options)
-        if isinstance(plan, GrantPlan):
-            if (
-                response := self._grant_at_once(id, request, client, plan, options, term)
-            ) is not None:
-                return 201, response
-        elif not (plan.opens and request.wait):
-            return self._deny(request, plan)
-        request = msgspec.structs.replace(request, id=id)
+            way = ways[0]
+        plan = self._admission.admit_body(request, way, client, sent, options)
+        is_plain = plan is FAST_PATH_PLAN and way is None and not request.nonce
+        if is_plain and (response := self._grant_plain(id, request, client)) is not None:
+            return 201, response
+        way = way or request_own_seats(request)
+        if not isinstance(plan, GrantPlan) and not (plan.opens and request.wait):
+            return self._deny(way, plan)
+        if (response := self._grant_at_once(id, way, client, plan, options, term)) is not None:
+            return 201, response
+        way = msgspec.structs.replace(way, id=id)
         return self._acquire_single_feature(
-            AcquireRequest([request], client, request.wait, options=options, term=term)
+            AcquireRequest([way], client, request.wait, options=options, term=term)
         )
+
+    def _grant_plain(
+        self, id: str, request: CheckoutRequest, client: ClientIdentity
+    ) -> Authorization | None:
+        """Grant a request that needs only unused seats, or return None if it has to wait."""
+        queue = self._grants.queue(request.feature)
+        granted = self._grants.try_grant(queue, id, request.count, client, ())
+        if granted is None:
+            return None
+        self._borrower.borrow_if_needed(queue)
+        return self._responses.build_grant(granted, self._replicated.state.ttl_s)
 
     def _grant_at_once(
         self,
         id: str,
-        request: CheckoutRequest,
+        request: SeatRequest,
         client: ClientIdentity,
-        plan: GrantPlan,
+        plan: GrantPlan | Problem,
         options: AdmissionOptions,
         term: CheckoutTerm | None,
     ) -> Authorization | None:
-        """Grant an admitted request from memory, or return None if it has to wait or commit."""
+        """Grant a request from memory, or return None if it has to wait or commit."""
+        if not isinstance(plan, GrantPlan):
+            return None
         is_fast_path = plan is FAST_PATH_PLAN
         if not (is_fast_path or self._prepare_immediate_grant(id, request, plan, options)):
             return None
         queue = self._grants.queue(request.feature)
-        details = (
-            ()
-            if is_fast_path and not request.nonce and type(request) is not PaidRequest
-            else self._admission.build_token_details(request, term, options)
-        )
+        details = self._admission.build_token_details(request, term, options)
         granted = self._grants.try_grant(queue, id, request.count, client, details)
         if granted is None:
             self._quota_shares.end_use(id)
@@ -208,14 +214,14 @@ class CheckoutHandler:
         return result if isinstance(result, tuple) else await result
 
     def _build_options(
-        self, request: CheckoutRequest, instead_of: str, shares: bool, wanted: CodeFilter | None
+        self, request: CheckoutRequest, instead_of: str, wanted: CodeFilter | None
     ) -> AdmissionOptions:
         if not instead_of:
-            return AdmissionOptions(may_share=shares, code_filter=wanted)
-        return AdmissionOptions(instead_of, shares, self._token_covers_request(request, instead_of))
+            return AdmissionOptions(may_share=False, code_filter=wanted)
+        return AdmissionOptions(instead_of, True, self._token_covers_request(request, instead_of))
 
     def _prepare_immediate_grant(
-        self, id: str, request: CheckoutRequest, plan: GrantPlan, options: AdmissionOptions
+        self, id: str, request: SeatRequest, plan: GrantPlan, options: AdmissionOptions
     ) -> bool:
         """Return whether a request needs only unused seats and involves no other server.
 
@@ -263,7 +269,7 @@ class CheckoutHandler:
         )
 
     async def checkout_for_offline(
-        self, request: CheckoutRequest, wanted: CodeFilter
+        self, request: SeatRequest, wanted: CodeFilter
     ) -> CheckoutResult:
         """Grant seats that the caller is about to turn into an offline checkout.
 
@@ -272,8 +278,9 @@ class CheckoutHandler:
         `client.id` is therefore replaced by its public hash before the seats are granted.
         """
         if request.client is not None:
-            request = msgspec.structs.replace(request, client=with_public_id(request.client))
-        result = self.checkout(request, shares=False, code_filter=wanted)
+            asked = msgspec.structs.replace(request.asked, client=with_public_id(request.client))
+            request = msgspec.structs.replace(request, asked=asked, client=asked.client)
+        result = self.checkout(request.asked, way=request, code_filter=wanted)
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Authorization) and response.id != request.id:
             self._grants.checkin(response.id)
@@ -330,10 +337,10 @@ class CheckoutHandler:
         status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in acquired) else 201
         return status, [self._acquirer.build_response(each) for each in acquired]
 
-    async def _add_holders(self, request: CheckoutRequest, problem: Problem) -> Problem:
+    async def _add_holders(self, request: SeatRequest, problem: Problem) -> Problem:
         """Extend the denial of a product with who holds the units that it was short of."""
         is_short = problem.code == DenialCode.NO_SEATS and problem.cause is None
-        if not (is_short and isinstance(request, PaidRequest)) or self.describe_holders is None:
+        if not (is_short and request.product is not None) or self.describe_holders is None:
             return problem
         holders = await self.describe_holders(request)
         return (
@@ -342,7 +349,7 @@ class CheckoutHandler:
             else problem
         )
 
-    def _deny(self, request: CheckoutRequest, problem: Problem) -> tuple[int, Problem]:
+    def _deny(self, request: SeatRequest, problem: Problem) -> tuple[int, Problem]:
         """Record a denial, and return its HTTP status and body.
 
         The message is extended with a hint about seat sharing and with whom to contact.
@@ -350,12 +357,11 @@ class CheckoutHandler:
         if problem.code == DenialCode.SUPERSEDED:  # The client is still waiting elsewhere.
             return problem.status, problem
         paid = None
-        if isinstance(request, PaidRequest):
+        if request.product is not None:
             problem = restate_for_product(request, problem)
             paid = FeatureCount(
                 request.feature, 0 if problem.cause == PRODUCT_CAP else request.count
             )
-            request = request.asked
         missing = (
             [] if paid else self._modes.sharing.missing_attributes(request.feature, request.client)
         )
@@ -365,8 +371,8 @@ class CheckoutHandler:
             problem = msgspec.structs.replace(
                 problem, detail=problem.detail + hint, summary=summary
             )
-        self._denials.record_refusal(strip_generated_id(request), problem, paid)
-        contact = self._replicated.state.contact_for(request.feature)
+        self._denials.record_refusal(strip_generated_id(request.asked), problem, paid)
+        contact = self._replicated.state.contact_for(request.asked.feature)
         if contact and problem.status in (403, 404, 409):
             problem = msgspec.structs.replace(problem, detail=f"{problem.detail}; ask: {contact}")
         return problem.status, problem

@@ -12,17 +12,14 @@ import asyncio
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect
 from licraft.policies.policy import QuotaDemand
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire_request import AcquiredCheckout
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.grant_plan import DEFAULT_OPTIONS, GrantKind, GrantPlan
-from licraft.server.checkout.paid_request import (
-    PaidRequest,
-)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.seats.grants import GrantManager
 
 
@@ -46,10 +43,10 @@ class DirectClaims:
         """The checkouts whose claims are being committed, with an event if a retry is waiting."""
 
     async def try_grant(
-        self, request: CheckoutRequest, client: ClientIdentity
+        self, request: SeatRequest, client: ClientIdentity
     ) -> AcquiredCheckout | Problem | None:
         """Claim quota and grant seats. Return None if the request must take the usual path."""
-        id, queue = request.id or "", self._grants.queue(request.feature)
+        id, queue = request.id, self._grants.queue(request.feature)
         demand = self._find_demand(request, client)
         if (
             demand is None
@@ -86,22 +83,22 @@ class DirectClaims:
             await finished.wait()
 
     def _admit(
-        self, request: CheckoutRequest, client: ClientIdentity, claim_id: str
+        self, request: SeatRequest, client: ClientIdentity, claim_id: str
     ) -> GrantPlan | None:
         if self._rules.loading is not None or self._responses.check_can_grant() is not None:
             return None
-        plan = self._admission.admit(request, client, request.id or "", DEFAULT_OPTIONS, claim_id)
+        plan = self._admission.admit(request, client, request.id, DEFAULT_OPTIONS, claim_id)
         return plan if isinstance(plan, GrantPlan) else None
 
-    def _find_demand(self, request: CheckoutRequest, client: ClientIdentity) -> QuotaDemand | None:
+    def _find_demand(self, request: SeatRequest, client: ClientIdentity) -> QuotaDemand | None:
         plan = self._admit(request, client, "")
         return None if plan is None else plan.share_demand(DEFAULT_OPTIONS)
 
     def _grant_if_still_admitted(
-        self, request: CheckoutRequest, client: ClientIdentity
+        self, request: SeatRequest, client: ClientIdentity
     ) -> AcquiredCheckout | None:
-        id = request.id or ""
-        if isinstance(request, PaidRequest):
+        id = request.id
+        if request.product is not None:
             priced = self._admission.update_price(request, client, DEFAULT_OPTIONS)
             if isinstance(priced, Problem):
                 return None

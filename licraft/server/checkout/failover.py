@@ -38,6 +38,7 @@ from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.named_users import check_named_user, is_first_use
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.checkout.sharing import SharedSeatManager
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.license.code_selection import CodeFilter
@@ -333,16 +334,17 @@ class FailoverHandler:
             id = derive_unused_id(ledger, id, fields.client)
         # If the token does not record the required version, assume the newest.
         newest = (seats and seats.version) or ""
-        request = CheckoutRequest(
+        asked = CheckoutRequest(
             fields.feature,
             fields.count,
             version=newest if fields.needs == "" else fields.needs,
             id=id,
             client=self._sharing.original_client_info(fields),
         )
+        request = request_own_seats(asked)
         if (product := fields.product) is not None:
             asked = structs.replace(
-                request, feature=product.feature, count=product.seats, version=product.version
+                asked, feature=product.feature, count=product.seats, version=product.version
             )
             asked.nonce = nonce or None  # A proof needs the vendor's price, cap and group.
             paid = self._admission.pricing.find_request(
@@ -380,7 +382,7 @@ class FailoverHandler:
         return self._build_reacquired_result(taken)
 
     async def _acquire_new_seats(
-        self, fields: TokenFields, request: CheckoutRequest, options: AdmissionOptions
+        self, fields: TokenFields, request: SeatRequest, options: AdmissionOptions
     ) -> HeartbeatResult:
         """Acquire new seats for a lost checkout, and return the heartbeat result."""
         acquire_request = AcquireRequest(

@@ -18,15 +18,11 @@ from licraft.core.ledger import LedgerCheckout
 from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout, job_step_checkout_id
 from licraft.core.prices import Product, requested_feature
 from licraft.core.state import PoolState
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
-from licraft.server.checkout.paid_request import (
-    original_request,
-    product_of,
-)
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_ownership import is_same_request
 from licraft.server.seats.grants import GrantManager
@@ -68,15 +64,13 @@ class JobStepManager:
         """Return the checkout id for a step of `job` whose client sent `id`."""
         return job_step_checkout_id(job, self._state.bookings[job], id)
 
-    def admit(
-        self, request: CheckoutRequest, job: str, client: ClientIdentity
-    ) -> GrantPlan | Problem:
+    def admit(self, request: SeatRequest, job: str, client: ClientIdentity) -> GrantPlan | Problem:
         """Decide whether a job step may use its job's booked seats.
 
         Return a grant plan, which may require the step to wait for the seats, or a denial.
         """
-        feature, id, state = request.feature, request.id or "", self._state
-        known, asked = self._grants.ledger.get(id), original_request(request)
+        feature, id, state = request.feature, request.id, self._state
+        known, asked = self._grants.ledger.get(id), request.asked
         if known is not None and is_same_request(known, asked.feature, asked.count, client):
             return GrantPlan(GrantKind.ALREADY_GRANTED, known)
         if known is not None:
@@ -109,9 +103,9 @@ class JobStepManager:
         )
         return unlicensed or _BOOKED_PLAN
 
-    def check_availability(self, request: CheckoutRequest, job: str) -> Problem | None:
+    def check_availability(self, request: SeatRequest, job: str) -> Problem | None:
         """Return a denial if the job's booking cannot supply the step's seats now, else None."""
-        asked, state = original_request(request), self._state
+        asked, state = request.asked, self._state
         feature = asked.feature
         kept = state.kept.get(booked_seats_id(job, feature))
         if job not in state.bookings:
@@ -127,7 +121,7 @@ class JobStepManager:
             detail = "more seats are in use than are licensed"
             detail += ": none are granted until the excess is checked in"
             return build_feature_denial(409, DenialCode.NO_SEATS, feature, detail)
-        if kept.can_lend(request.count, product_of(request)) and request.id not in kept.lent:
+        if kept.can_lend(request.count, request.product) and request.id not in kept.lent:
             return None
         used, booked = kept.used_by_steps, kept.requested_count
         detail = f"{asked.count} requested, " if asked.count > 1 else ""

@@ -22,6 +22,7 @@ from licraft.server.checkout.id_generator import IdGenerator
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.retries import RetryResolver
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
 
@@ -74,7 +75,8 @@ class MultiFeatureHandler:
         parts, pricing = self._split_by_feature(request), self._admission.pricing
         has_prices = any(map(pricing.has_alternatives, parts))
         choices = [pricing.list_alternatives(part) for part in parts] if has_prices else ()
-        return self._acquire_all_features(AcquireRequest(parts, client, request.wait), choices)
+        own = [request_own_seats(part) for part in parts]
+        return self._acquire_all_features(AcquireRequest(own, client, request.wait), choices)
 
     async def checkout_for_booking(
         self, request: CheckoutsRequest, since: int, booked: Mapping[str, PoolHeldSeats]
@@ -85,17 +87,16 @@ class MultiFeatureHandler:
         `booked` has the seats that the booking already holds, which decide how more are paid.
         """
         client = self._ids.ensure_client_id(client_fields(request.client))
-        acquire_request = AcquireRequest(
-            self._split_by_feature(request), client, request.wait, since=since, options=UNSHARED
-        )
         choices, pricing = [], self._admission.pricing
-        for part in acquire_request.parts:
+        for part in self._split_by_feature(request):
             if part.feature not in booked:
                 choices.append(pricing.list_alternatives(part, may_level=False))
             elif isinstance(more := pricing.enlarge_booking(booked[part.feature], part), Problem):
                 return more.status, more
             else:
                 choices.append([more])
+        parts = [each[0] for each in choices]
+        acquire_request = AcquireRequest(parts, client, request.wait, since=since, options=UNSHARED)
         return await self._acquire_all_features(acquire_request, choices)
 
     def check_admission(self, request: CheckoutsRequest, at_s: int | None = None) -> Problem | None:
@@ -114,7 +115,7 @@ class MultiFeatureHandler:
         return None
 
     def _check_part(
-        self, part: CheckoutRequest, client: ClientIdentity, at_s: int | None
+        self, part: SeatRequest, client: ClientIdentity, at_s: int | None
     ) -> Problem | None:
         plan = self._admission.admit(part, client, options=AdmissionOptions(policy_time_s=at_s))
         if isinstance(plan, Problem):

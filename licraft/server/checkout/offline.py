@@ -44,14 +44,10 @@ from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.checkout_handler import CheckoutResult
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.named_users import check_named_user
-from licraft.server.checkout.paid_request import (
-    PaidRequest,
-    product_name,
-    product_of,
-)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.consensus.pool_key import extract_key_seed
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
@@ -82,9 +78,7 @@ _OFFLINE_S = attrgetter("max_offline_s")
 _FINGERPRINT_MIN_VERSION = 3
 """The first state version in which `PoolHeldSeats.about` stores the machine fingerprint."""
 
-CheckoutFunction = Callable[
-    [CheckoutRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]
-]
+CheckoutFunction = Callable[[SeatRequest, CodeFilter], CheckoutResult | Awaitable[CheckoutResult]]
 
 
 class OfflineCheckoutHandler:
@@ -165,10 +159,10 @@ class OfflineCheckoutHandler:
         return max(denials, key=lambda denial: denial[0])  # A shortage may be over soon.
 
     async def _check_out_seats(
-        self, request: OfflineRequest, way: CheckoutRequest
+        self, request: OfflineRequest, way: SeatRequest
     ) -> tuple[int, OfflineSeat | Problem]:
-        client, feature, product = client_fields(request.client), way.feature, product_of(way)
-        rule = self._rules.find_rule("offline", feature, request.client, product=product_name(way))
+        client, feature, product = client_fields(request.client), way.feature, way.product
+        rule = self._rules.find_rule("offline", feature, request.client, product=way.product_name)
         wanted = CodeFilter(way.version or None, tuple(way.options or ()))
         longest_s, whose = self._max_duration("", feature, product, wanted, rule)
         if not longest_s:
@@ -235,7 +229,7 @@ class OfflineCheckoutHandler:
             return self._respond_to_retry(kept, request)
         return 201, self._issue_offline_ticket(request.id, kept, request.machine)
 
-    def _prefer_provable_seats(self, request: CheckoutRequest, wanted: CodeFilter) -> CodeFilter:
+    def _prefer_provable_seats(self, request: SeatRequest, wanted: CodeFilter) -> CodeFilter:
         """Require a license proof if a seat with one is free, because applications may need it."""
         feature, proved = request.feature, structs.replace(wanted, vendors=())
         selection = self._codes.select(feature, proved)
@@ -503,7 +497,7 @@ class OfflineCheckoutHandler:
         return (state.time_s // _DAY_S + (day - state.pool_day).days + 1) * _DAY_S
 
     def _max_offline_seats(
-        self, way: CheckoutRequest, rule: PolicyRule | None, *, of_product: bool
+        self, way: SeatRequest, rule: PolicyRule | None, *, of_product: bool
     ) -> int | None:
         """Return how many seats the users matched by `rule` may have offline in total.
 
@@ -513,7 +507,7 @@ class OfflineCheckoutHandler:
         if rule is None or seats is None or (rule.seats == MAX_SEATS and not rule.kept):
             return None
         total = seats.deployed
-        if of_product and isinstance(way, PaidRequest):
+        if of_product and way.price is not None:
             price = way.price.price
             units = price.units_for(1)
             total = min(price.cap or MAX_SEATS, total // units if units else MAX_SEATS)

@@ -21,8 +21,8 @@ from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
-from licraft.server.checkout.paid_request import PaidRequest, original_request
 from licraft.server.checkout.responses import explain_code_status
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import (
     CodeFilter,
@@ -56,8 +56,8 @@ class Pricing:
         self._signer = signer
         self._codes = codes
         self._terms = licenses.terms
-        self._fixed: dict[tuple[str, int], PaidRequest] = {}
-        """Requests whose only alternative is a price without leveling, by feature and count."""
+        self._fixed: dict[tuple[str, int], tuple[int, LicensedPrice, Product]] = {}
+        """The units, price and product for each feature and count with one unleveled price."""
 
     @property
     def _state(self) -> PoolState:
@@ -73,7 +73,7 @@ class Pricing:
         *,
         may_level: bool = True,
         wanted: CodeFilter | None = None,
-    ) -> list[CheckoutRequest]:
+    ) -> list[SeatRequest]:
         """Return a request for each way to serve `request`, best first. There is at least one.
 
         `wanted` is what it requires of a license code, if that is more than its body says.
@@ -90,22 +90,22 @@ class Pricing:
             )
         ]
 
-    def _list_with_cache(self, asked: CheckoutRequest, may_level: bool) -> list[CheckoutRequest]:
+    def _list_with_cache(self, asked: CheckoutRequest, may_level: bool) -> list[SeatRequest]:
         """Do the same as `_list_payments` for the most frequent kind of request, but faster."""
         if self._terms is not self._licenses.terms or len(self._fixed) > _MAX_CACHE_ENTRIES:
             self._terms, self._fixed = self._licenses.terms, {}
         key = asked.feature, asked.count
         if (known := self._fixed.get(key)) is not None:
-            return [_make_request(asked, known.count, known.price, known.product)]
+            return [_make_request(asked, known[0], known[1], known[2])]
         found = self._list_payments(asked, may_level, None)
         only = found[0]
-        if len(found) == 1 and isinstance(only, PaidRequest) and not only.price.price.level:
-            self._fixed[key] = _make_request(asked, only.count, only.price, only.product)
+        if len(found) == 1 and only.product and only.price and not only.price.price.level:
+            self._fixed[key] = only.count, only.price, only.product
         return found
 
     def _list_payments(
         self, asked: CheckoutRequest, may_level: bool, wanted: CodeFilter | None
-    ) -> list[CheckoutRequest]:
+    ) -> list[SeatRequest]:
         """Return a request for the feature's own seats if it has any, and one for each price."""
         if asked.booking and (step := self._price_job_step(asked, asked.booking)) is not None:
             return [step]
@@ -118,7 +118,7 @@ class Pricing:
             has_proof = self._codes.select(asked.feature, wanted).provable is not None
             has_own = has_proof or not is_proved
             prices = prices if is_proved or not has_proof else []
-        found: list[CheckoutRequest] = [asked] if has_own or not prices else []
+        found: list[SeatRequest] = [request_own_seats(asked)] if has_own or not prices else []
         for price in prices:
             found.append(self._build_request(asked, price, may_level))
         return found
@@ -138,7 +138,7 @@ class Pricing:
 
     def _build_request(
         self, asked: CheckoutRequest, licensed: LicensedPrice, may_level: bool
-    ) -> PaidRequest:
+    ) -> SeatRequest:
         price = licensed.price
         group, owner = self._find_group(asked, price) if may_level and price.level else ("", ())
         member, units = None, price.units_for(asked.count) or 0
@@ -228,12 +228,12 @@ class Pricing:
 
     # -- requests in progress -----------------------------------------------------------------
 
-    def update(self, request: CheckoutRequest, *, may_level: bool) -> CheckoutRequest | Problem:
+    def update(self, request: SeatRequest, *, may_level: bool) -> SeatRequest | Problem:
         """Return a waiting request at the current price, or a denial if that price is gone."""
-        asked = original_request(request)
+        asked = request.asked
         if asked.booking and (step := self._price_job_step(asked, asked.booking)) is not None:
             return structs.replace(step, id=request.id)
-        if not isinstance(request, PaidRequest) or request.is_fixed:
+        if request.price is None or request.is_fixed:
             return request
         new = self.find_request(asked, request.feature, request.price.key, may_level=may_level)
         if new is not None:
@@ -246,7 +246,7 @@ class Pricing:
 
     def find_request(
         self, asked: CheckoutRequest, feature: str, key: str, *, may_level: bool
-    ) -> PaidRequest | None:
+    ) -> SeatRequest | None:
         """Return the request that pays with `feature`, at the price `key` if that still exists."""
         prices = self._select_prices(asked)[0]
         alike = [each for each in prices if each.price.paid_with == feature]
@@ -254,8 +254,8 @@ class Pricing:
         return None if price is None else self._build_request(asked, price, may_level)
 
     def with_group_cost(
-        self, request: PaidRequest, old_id: str, earlier: Sequence[ProductClaim]
-    ) -> PaidRequest:
+        self, request: SeatRequest, old_id: str, earlier: Sequence[ProductClaim]
+    ) -> SeatRequest:
         """Return a leveled request that replaces `old_id` and joins after `earlier` members."""
         if request.member is None or not (old_id or earlier):
             return request
@@ -264,7 +264,7 @@ class Pricing:
 
     # -- bookings -----------------------------------------------------------------------------
 
-    def _price_job_step(self, asked: CheckoutRequest, job: str) -> CheckoutRequest | None:
+    def _price_job_step(self, asked: CheckoutRequest, job: str) -> SeatRequest | None:
         """Return the request for a step's part of a booking, or None if there is no booking."""
         booking = self._state.bookings.get(job)
         if booking is None or asked.feature not in booking.features:
@@ -274,37 +274,37 @@ class Pricing:
             prices = (
                 [] if asked.feature in self._state.table.features else self._select_prices(asked)[0]
             )
-            return self._build_request(asked, prices[0], False) if prices else asked
+            return (
+                self._build_request(asked, prices[0], False) if prices else request_own_seats(asked)
+            )
         if kept.product is None:
-            return asked
+            return request_own_seats(asked)
         step = self.find_request(asked, kept.feature, kept.product.terms, may_level=False)
-        if step is not None:  # The price may have risen since the seats were booked.
+        if step and step.price and step.product:  # The price may have risen since the booking.
             is_table = bool(step.price.price.steps)
             share = kept.count if is_table else kept.count * asked.count // kept.product.seats
             step.count = min(step.count, share)
             step.product = step.product._replace(terms=kept.product.terms)
-        return step or asked
+        return step or request_own_seats(asked)
 
     def price_booking(self, kept: PoolHeldSeats, seats: int) -> int | None:
         """Return the units that booked seats of a product would cost if there were `seats`."""
         found = self._find_booked_price(kept, CheckoutRequest(kept.requested_feature, seats))
         return None if found is None else found.count
 
-    def enlarge_booking(
-        self, kept: PoolHeldSeats, more: CheckoutRequest
-    ) -> CheckoutRequest | Problem:
+    def enlarge_booking(self, kept: PoolHeldSeats, more: CheckoutRequest) -> SeatRequest | Problem:
         """Return the request for the units that add `more` to the booked seats `kept`."""
         if kept.product is None:
-            return more
+            return request_own_seats(more)
         total = structs.replace(more, count=kept.product.seats + more.count)
         whole = self._find_booked_price(kept, total)
-        if whole is None:
+        if whole is None or whole.price is None:
             return self.explain_denial(total)
         request = self._build_request(more, whole.price, False)
         request.count, request.is_fixed = max(0, whole.count - kept.count), True
         return request
 
-    def _find_booked_price(self, kept: PoolHeldSeats, asked: CheckoutRequest) -> PaidRequest | None:
+    def _find_booked_price(self, kept: PoolHeldSeats, asked: CheckoutRequest) -> SeatRequest | None:
         key = kept.product.terms if kept.product else ""
         return self.find_request(asked, kept.feature, key, may_level=False)
 
@@ -339,21 +339,20 @@ class Pricing:
 
 def _make_request(
     asked: CheckoutRequest, units: int, price: LicensedPrice, product: Product
-) -> PaidRequest:
+) -> SeatRequest:
     # The version and the options are required of the price code, not of the units.
-    return PaidRequest(
+    return SeatRequest(
+        asked,
         price.price.paid_with,
         units,
-        asked.wait,
-        None,
-        asked.nonce,
-        asked.id,
+        asked.id or "",
         asked.client,
-        asked.waited,
-        booking=asked.booking,
-        asked=asked,
-        price=price,
-        product=product,
+        asked.nonce,
+        asked.booking,
+        None,
+        UNSET,
+        product,
+        price,
     )
 
 

@@ -14,17 +14,19 @@ from licraft.core.state import PoolState
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import PRODUCT_CAP, Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
-from licraft.server.checkout.paid_request import PaidRequest
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.terms import LicensedTerms
 
 
 def find_product_demand(
-    request: PaidRequest, state: PoolState, terms: LicensedTerms, rules: PolicyEvaluator
+    request: SeatRequest, state: PoolState, terms: LicensedTerms, rules: PolicyEvaluator
 ) -> ProductDemand | None:
     """Return the claim that a request needs for its product, or None if it needs none."""
     product, price = request.product, request.price
+    if product is None or price is None:
+        return None
     policy = rules.product_demand(product.feature, request.client) if state.rights.policy else None
     is_capped = product.feature in state.table.features[request.feature].capped_products
     if policy is None and request.member is None and not is_capped:
@@ -109,10 +111,9 @@ def build_cap_denial(product: Product, quota: ProductQuota, policy: int) -> Prob
     )
 
 
-def describe_price(request: PaidRequest) -> str:
+def describe_price(request: SeatRequest) -> str:
     """Return what a request costs, as in `sim needs 25 units`."""
-    product, member = request.product, request.member
-    name = _name_seats(product.feature, product.seats)
+    name, member = _name_seats(request.asked.feature, request.asked.count), request.member
     if request.includes:
         others = ", ".join(_name_seats(each.feature, each.count) for each in request.includes)
         return f"{others} and {name} need {request.count} {request.feature}"
@@ -125,7 +126,7 @@ def _name_seats(feature: str, seats: int) -> str:
 
 
 def describe_shortage(
-    request: PaidRequest, seats: FeatureSeats, free: int, site: LeasedSeats | None
+    request: SeatRequest, seats: FeatureSeats, free: int, site: LeasedSeats | None
 ) -> str:
     """Return what a request costs and what there is, as in `sim needs 25 units and 12 are free`."""
     if site is None and request.count > seats.deployed:
@@ -134,9 +135,9 @@ def describe_shortage(
     return f"{describe_price(request)} and {free} {'is' if free == 1 else 'are'} free{why}"
 
 
-def restate_for_product(request: PaidRequest, problem: Problem) -> Problem:
+def restate_for_product(request: SeatRequest, problem: Problem) -> Problem:
     """Add the product and its price to a denial that is about the counted feature."""
-    if not problem.detail.startswith(f"{request.feature}: "):
+    if request.product is None or not problem.detail.startswith(f"{request.feature}: "):
         return problem
     summary = problem.detail.removeprefix(f"{request.feature}: ")
     detail = f"{describe_price(request)}, but {request.feature}: {summary}"

@@ -19,13 +19,10 @@ from licraft.core.license_terms import choose_terms
 from licraft.core.pool_held_seats import booked_seats_id
 from licraft.core.quota import ProductQuotaKind, QuotaState
 from licraft.policies.policy import QuotaDemand
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
-from licraft.server.checkout.paid_request import (
-    product_name,
-)
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import CodeSelector
 from licraft.server.seats.quota_waiters import QuotaWaiterRegistry, limit_quota_name
@@ -69,7 +66,7 @@ class QuotaChecker:
 
     def check(
         self,
-        request: CheckoutRequest,
+        request: SeatRequest,
         plan: GrantPlan,
         order: QueueOrder,
         awaited: Collection[str],
@@ -117,7 +114,7 @@ class QuotaChecker:
         return any(self._quota_waiters.seats_ahead(quota, order) for quota in quota_check.quotas)
 
     def _iter_quotas(
-        self, request: CheckoutRequest, plan: GrantPlan
+        self, request: SeatRequest, plan: GrantPlan
     ) -> Iterator[tuple[str, WaitReason, _Fits]]:
         """Yield the name, wait reason and capacity test of each quota other than reservations."""
         state, feature, demand = self._replicated.state, request.feature, plan.demand
@@ -132,7 +129,7 @@ class QuotaChecker:
                 )
 
             yield (
-                booked_seats_id(job, product_name(request) or feature),
+                booked_seats_id(job, request.product_name or feature),
                 WaitReason.BOOKING,
                 is_booked,
             )
@@ -169,7 +166,7 @@ class QuotaChecker:
             yield f"{feature}/terms {terms.name}", WaitReason.SEATS, has_terms
 
     def _iter_product_quotas(
-        self, request: CheckoutRequest, plan: GrantPlan
+        self, request: SeatRequest, plan: GrantPlan
     ) -> Iterator[tuple[ProductQuotaKind, str, _Fits, int]]:
         """Yield each product quota's kind, name and capacity test, and the seats to fit."""
         demand, old_id = (

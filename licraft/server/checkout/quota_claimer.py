@@ -45,15 +45,11 @@ from licraft.core.quota import ProductQuotaKind, QuotaClaim, share_counter
 from licraft.core.state import PoolState, ServerStatus
 from licraft.errors import ProposalError
 from licraft.policies.policy import QuotaDemand
-from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
-from licraft.server.checkout.paid_request import (
-    PaidRequest,
-    product_name,
-)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.product_quotas import (
     build_cap_denial,
@@ -63,6 +59,7 @@ from licraft.server.checkout.product_quotas import (
 )
 from licraft.server.checkout.quota_shares import QuotaShares, is_share_id
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector
@@ -145,13 +142,13 @@ class QuotaClaimer:
         return self._context.state
 
     def required_claim(
-        self, request: CheckoutRequest, wanted: CodeFilter, claim_id: str = ""
+        self, request: SeatRequest, wanted: CodeFilter, claim_id: str = ""
     ) -> QuotaDemand | None:
         """Return the quota claim that the request needs, or None if it needs none.
 
         Also return None if the committed claim `claim_id` is already sufficient.
         """
-        demand = self._rules.quota_demand(request.feature, request.client, product_name(request))
+        demand = self._rules.quota_demand(request.feature, request.client, request.product_name)
         if wanted.terms:  # A site's seats are unreserved ones, and limits are for people.
             reserved = self._rules.active_reservations(request.feature)
             demand = QuotaDemand((reserved[-1][0],), (), reserved) if reserved else None
@@ -168,7 +165,7 @@ class QuotaClaimer:
         if selection.needs_claim and request.count:
             proofs = selection.provable.seats if selection.provable else None
             demand = replace(demand or QuotaDemand(), proofs=proofs, terms=selection.demand)
-        if isinstance(request, PaidRequest):
+        if request.product is not None:
             product = find_product_demand(request, self._state, self._licenses.terms, self._rules)
             if demand is not None and not request.count:
                 demand = QuotaDemand(demand.keys)  # Its units may rise when another member ends.
@@ -188,9 +185,9 @@ class QuotaClaimer:
         is_own = self._context.name in claim.servers and id not in self._releasing
         return is_own and _claim_satisfies_demand(claim, demand)
 
-    def has_joined(self, request: PaidRequest) -> bool:
+    def has_joined(self, request: SeatRequest) -> bool:
         """Return whether a leveled request is a member of its group, so that it is paid for."""
-        id, member = request.id or "", request.member
+        id, member = request.id, request.member
         if member is None or id in self._releasing or id not in self._state.rights.held:
             return False
         claim = self._state.rights.held[id]
@@ -233,7 +230,7 @@ class QuotaClaimer:
 
     async def commit_claim(
         self,
-        request: CheckoutRequest,
+        request: SeatRequest,
         demand: QuotaDemand,
         old: LedgerCheckout | None,
         *,
@@ -248,7 +245,7 @@ class QuotaClaimer:
         If `may_share` is true, the claim may be a share. For a leveled request, the caller must
         have set its seats aside, and this method takes them over.
         """
-        id, shares, product = request.id or "", self.shares, demand.product
+        id, shares, product = request.id, self.shares, demand.product
         if may_share and (share := shares.build_claim(id, request.feature, request.count, demand)):
             effect = await self._commit(share, is_batched=shares.are_claims_sparse())
             if effect is CommandEffect.DONE:
@@ -427,15 +424,13 @@ class QuotaClaimer:
     # -- denials ------------------------------------------------------------------------------
 
     def predict_denial(
-        self, request: CheckoutRequest, demand: QuotaDemand, old: LedgerCheckout | None = None
+        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None = None
     ) -> Problem | None:
         """Return the denial that a quota claim would get now, or None if it would succeed.
 
         `old` is a checkout that will end when this one is granted, so its seats count as available.
         """
-        if isinstance(request, PaidRequest) and (
-            denial := self._product_denial(request, demand, old)
-        ):
+        if request.product is not None and (denial := self._product_denial(request, demand, old)):
             return denial
         freed = self.seats_freed_by(request, demand, old)
         rest = structs.replace(request, count=max(0, request.count - freed))
@@ -444,10 +439,10 @@ class QuotaClaimer:
         return self._terms_denial(request, demand, old)
 
     def _product_denial(
-        self, request: PaidRequest, demand: QuotaDemand, old: LedgerCheckout | None
+        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None
     ) -> Problem | None:
         """Return a denial if a limit, the cap or the price table of a product has no room."""
-        if demand.product is None:
+        if demand.product is None or request.product is None:
             return None
         old_id = old.id if old else ""
         for quota in self._state.rights.iter_product_quotas(
@@ -456,12 +451,14 @@ class QuotaClaimer:
             if quota.room >= request.product.seats:
                 continue
             if quota.kind is ProductQuotaKind.LIMIT:
-                return self._build_limit_denial(request.asked, quota.key, quota.most)
+                return self._build_limit_denial(
+                    request_own_seats(request.asked), quota.key, quota.most
+                )
             return build_cap_denial(request.product, quota, self._rules.policy.number)
         return None
 
     def _terms_denial(
-        self, request: CheckoutRequest, demand: QuotaDemand, old: LedgerCheckout | None
+        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None
     ) -> Problem | None:
         """Return a denial if the license codes that fit the request have too few free seats."""
         terms, feature, count = demand.terms, request.feature, request.count
@@ -490,9 +487,7 @@ class QuotaClaimer:
             409, DenialCode.NO_SEATS, feature, detail, in_use=total - unused, deployed=total
         )
 
-    def _predict_counter_denial(
-        self, request: CheckoutRequest, demand: QuotaDemand
-    ) -> Problem | None:
+    def _predict_counter_denial(self, request: SeatRequest, demand: QuotaDemand) -> Problem | None:
         """Return a denial if a limit, a reservation, a version or the proofs have no room."""
         rights, rules = self._state.rights, self._state.version
         seats = self._state.table.features.get(request.feature)
@@ -530,7 +525,7 @@ class QuotaClaimer:
             return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
         return self._build_limit_denial(request, full_key, most)
 
-    def _build_limit_denial(self, request: CheckoutRequest, full_key: str, most: int) -> Problem:
+    def _build_limit_denial(self, request: SeatRequest, full_key: str, most: int) -> Problem:
         rights, policy = self._state.rights, self._rules.policy
         used, rule = rights.counts.get(full_key, 0), policy.rule_for_quota_key(full_key)
         who = "this group"
@@ -545,7 +540,7 @@ class QuotaClaimer:
         return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
 
     def seats_freed_by(
-        self, request: CheckoutRequest, demand: QuotaDemand, old: LedgerCheckout | None
+        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None
     ) -> int:
         """Return how many seats ending the checkout `old` frees in every quota of `demand`."""
         if old is None or old.feature != request.feature:
@@ -555,7 +550,7 @@ class QuotaClaimer:
         claim = self._state.rights.held.get(old.id)
         return old.count if claim is None or set(demand.keys) <= set(claim.keys) else 0
 
-    def max_claimable_seats(self, request: CheckoutRequest, demand: QuotaDemand, most: int) -> int:
+    def max_claimable_seats(self, request: SeatRequest, demand: QuotaDemand, most: int) -> int:
         """Return the largest seat count, up to `most`, whose quota claim would succeed now."""
 
         def refused(count: int) -> bool:
@@ -563,9 +558,7 @@ class QuotaClaimer:
 
         return bisect_left(range(1, most + 1), True, key=refused)
 
-    def _provable_seats_denial(
-        self, request: CheckoutRequest, demand: QuotaDemand
-    ) -> Problem | None:
+    def _provable_seats_denial(self, request: SeatRequest, demand: QuotaDemand) -> Problem | None:
         """Return a denial if too few of the free seats can get the required license proof."""
         proved = self._state.rights.proofs.get(request.feature, 0)
         if demand.proofs is None or proved + request.count <= demand.proofs:
@@ -597,7 +590,7 @@ class QuotaClaimer:
         )
 
     def _version_denial(
-        self, request: CheckoutRequest, seats: FeatureSeats, demand: QuotaDemand
+        self, request: SeatRequest, seats: FeatureSeats, demand: QuotaDemand
     ) -> Problem | None:
         """Return a denial if the remaining seats are for older versions or reserved for others."""
         rights, feature, versions = self._state.rights, seats.feature, seats.versions

@@ -29,13 +29,10 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire_request import AcquireAttempt, AcquiredCheckout
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
-from licraft.server.checkout.paid_request import (
-    product_name,
-    product_of,
-)
 from licraft.server.checkout.quota_claimer import COMMIT_TIMEOUT_S
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
 from licraft.server.consensus.rpc import Rpc, msgpack_codec
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.consensus.table_publisher import is_publishing_enabled
@@ -152,7 +149,7 @@ class RemoteSeatBroker:
         )
 
     async def try_offers(
-        self, attempt: AcquireAttempt, request: CheckoutRequest, offers: Sequence[SeatOffer]
+        self, attempt: AcquireAttempt, request: SeatRequest, offers: Sequence[SeatOffer]
     ) -> bool:
         """Try in turn each shared or lingering seat that other servers offer.
 
@@ -196,7 +193,7 @@ class RemoteSeatBroker:
         self._grants.waiting.reevaluate_seat_groups(offer.group)
 
     async def dry_run_offers(
-        self, request: CheckoutRequest, client: ClientIdentity, plan: GrantPlan
+        self, request: SeatRequest, client: ClientIdentity, plan: GrantPlan
     ) -> GrantPlan:
         """Check whether a request could share or reuse a seat on a peer, without taking the seat.
 
@@ -226,25 +223,27 @@ class RemoteSeatBroker:
     def _build_join_request(
         self,
         group: str,
-        request: CheckoutRequest,
+        request: SeatRequest,
         client: ClientIdentity,
         term: CheckoutTerm | None = None,
     ) -> _JoinSharedSeatRequest:
         names = self._modes.sharing.sharing_attributes(request.feature, request.client)
         term = term or self._modes.time_limits.new_checkout_term(request.feature, request.client)
-        details, wanted = request_details(request), filter_for_request(request)
-        product = product_of(request)
+        details, wanted = (
+            request_details(request.client, request.version),
+            filter_for_request(request),
+        )
         return _JoinSharedSeatRequest(
             group,
             request.feature,
-            0 if product is not None and product.is_leveled else request.count,
+            0 if request.is_leveled else request.count,
             client,
             details,
             names,
             term=term,
             options=wanted.options,
             vendors=wanted.vendors,
-            product=product_name(request),
+            product=request.product_name,
         )
 
     # -- heartbeats -------------------------------------------------------------------------
@@ -262,7 +261,9 @@ class RemoteSeatBroker:
             checkout.feature, checkout.count, client=sharing.original_client_info(fields)
         )
         for offer in sharing.preferred_offers(checkout):
-            join = self._build_join_request(offer.group, request, fields.client, fields.term)
+            join = self._build_join_request(
+                offer.group, request_own_seats(request), fields.client, fields.term
+            )
             shared = (await self._send_request(offer.server, join)).shared
             if shared is not None:
                 sharing.retire_duplicate_seat(checkout.id)

@@ -33,6 +33,7 @@ from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import request_own_seats
 from licraft.server.consensus.rpc import Codec, Rpc, msgpack_codec
 from licraft.server.consensus.rpc_batcher import RpcBatcher
 from licraft.server.context import ServerContext
@@ -152,7 +153,7 @@ class RetryResolver:
         await self._direct_claims.wait_for(retry.parts[0].id or "")
         waited_s = await self._acquirer.withdraw(retry.parts, client)
         acquired = [
-            AcquiredCheckout(part, checkout, GrantKind.ALREADY_GRANTED)
+            AcquiredCheckout(request_own_seats(part), checkout, GrantKind.ALREADY_GRANTED)
             for part in retry.parts
             if (checkout := self._find_checkout(part, client)) is not None
         ]

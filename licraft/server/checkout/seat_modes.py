@@ -12,13 +12,10 @@ from itertools import islice
 from licraft.core.events import CheckoutMoved
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.pool_held_seats import is_step_checkout
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.events import LINGERING
 from licraft.server.checkout import idle_timeout, lingering, sharing, time_limits
-from licraft.server.checkout.paid_request import (
-    product_of,
-)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector
 from licraft.server.license.manager import LicenseManager
@@ -75,7 +72,7 @@ class SeatModes:
             or self.sharing.sharers
         )
 
-    def matching_attributes(self, request: CheckoutRequest) -> tuple[str, ...]:
+    def matching_attributes(self, request: SeatRequest) -> tuple[str, ...]:
         """Return the client attributes that decide which shared or lingering seats it may use.
 
         The values are exactly as the client sent them.
@@ -85,7 +82,7 @@ class SeatModes:
             self.sharing.sharing_attributes(request.feature, request.client),
         )
         lingers = client is not None and self.lingering.linger_group(
-            request.feature, client, product_of(request)
+            request.feature, client, request.product
         )
         return (*names.values(), *((client.user, client.host) if client and lingers else ()))
 

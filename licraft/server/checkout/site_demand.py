@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.site_commands import NoteDemand
 from licraft.core.sites import SeatDemand, resolve_limits
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.schema.queue import NON_COMPETING_REASONS
 from licraft.server.checkout.acquire_request import AcquireAttempt
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector, filter_for_request
 from licraft.server.license.leased_seats import LeasedSeats
@@ -54,7 +54,7 @@ class DemandPublisher:
         self._grants = grants
         self._codes = codes
         self._leased = leased
-        self.attempts: dict[AcquireAttempt, CheckoutRequest | None] = {}
+        self.attempts: dict[AcquireAttempt, SeatRequest | None] = {}
         """The requests in progress, each with its part that is being held, if there is one."""
         self._held_since: dict[tuple[str, str], float] = {}
         self._scan_due_s = 0.0
@@ -69,7 +69,7 @@ class DemandPublisher:
         return state.uplink is not None or bool(state.sites)
 
     def hold_for_other_pools(
-        self, attempt: AcquireAttempt, request: CheckoutRequest, denial: Problem
+        self, attempt: AcquireAttempt, request: SeatRequest, denial: Problem
     ) -> bool:
         """Give a request that found no seats here more time. Return whether it got any."""
         if attempt not in self.attempts or denial.code != DenialCode.NO_SEATS or request.booking:
@@ -98,7 +98,7 @@ class DemandPublisher:
         deadline_s = max(began_s + search_s, attempt.began_s + _ALTERNATIVE_S)
         return min(deadline_s, began_s + _TOTAL_S)
 
-    def _search_time_s(self, request: CheckoutRequest) -> float:
+    def _search_time_s(self, request: SeatRequest) -> float:
         state, feature = self._context.state, request.feature
         seats = state.table.features.get(feature)
         if seats is None:

@@ -12,24 +12,18 @@ from dataclasses import replace
 from msgspec import structs
 
 from licraft.core.command_outcomes import DenialCode
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.acquire_request import AcquireAttempt, DeniedRequest
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
-from licraft.server.checkout.paid_request import (
-    PaidRequest,
-    original_request,
-    product_name,
-    product_of,
-)
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_check import QuotaChecker, QuotaCheckResult
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import filter_for_request
 from licraft.server.seats.checkout_ownership import (
@@ -41,7 +35,7 @@ from licraft.server.seats.quota_waiters import LOCAL_PREFIX
 from licraft.server.seats.reusable_seat_offers import SeatOffer
 from licraft.server.seats.waiters import QueueOrder, WaitCondition, Waiter
 
-GrantPlans = list[tuple[CheckoutRequest, GrantPlan]]
+GrantPlans = list[tuple[SeatRequest, GrantPlan]]
 """The parts of an `AcquireRequest`, each paired with its grant plan."""
 
 _MAX_ACTIVE_IDENTICAL = 32
@@ -89,14 +83,14 @@ class WaitEvaluator:
         request, denial = plans
         if not denial.opens:
             return None
-        blocker = original_request(request).feature, "closed"
+        blocker = request.asked.feature, "closed"
         return WaitCondition(
             request.feature,
             request.count,
             self._priority(request),
             WaitReason.HOURS,
             blocker,
-            product=product_of(request),
+            product=request.product,
         )
 
     # -- grant plans --------------------------------------------------------------------------
@@ -115,17 +109,17 @@ class WaitEvaluator:
         client, options = acquire_request.client, acquire_request.options
         for part in acquire_request.parts:
             request = self._assign_checkout_id(part, attempt)
-            if request.booking or isinstance(request, PaidRequest):
+            if request.booking or request.product is not None:
                 earlier = [each for each, _ in found]
                 priced = self._admission.update_price(request, client, options, earlier)
                 if isinstance(priced, Problem):
                     return request, priced
                 request = priced
-            id, feature = request.id or "", request.feature
+            id, feature = request.id, request.feature
             plan = self._admission.admit(request, client, id, options, claim_id=id)
             if isinstance(plan, Problem):
                 return request, plan
-            if original_request(request).feature in attempt.remote_shares:
+            if request.asked.feature in attempt.remote_shares:
                 plan = GrantPlan(GrantKind.TRY_OFFERS, new_user=plan.new_user)
             elif offers := self._untried_offers(attempt, plan):
                 plan = GrantPlan(GrantKind.TRY_OFFERS, offers=offers, new_user=plan.new_user)
@@ -140,17 +134,15 @@ class WaitEvaluator:
             found.append((request, plan))
         return found
 
-    def _assign_checkout_id(
-        self, request: CheckoutRequest, attempt: AcquireAttempt
-    ) -> CheckoutRequest:
+    def _assign_checkout_id(self, request: SeatRequest, attempt: AcquireAttempt) -> SeatRequest:
         """Return the request with the id that its checkout would get if it were granted now."""
-        id, job, asked = request.id or "", request.booking, original_request(request)
+        id, job, asked = request.id, request.booking, request.asked
         client, ledger = attempt.acquire_request.client, self._grants.ledger
         if asked.feature in attempt.booked_ids:
             return structs.replace(request, id=attempt.booked_ids[asked.feature])
         if job and self._steps.has_booking(job, asked.feature):
             id = self._steps.step_checkout_id(job, id)
-        elif asked is not request:
+        elif request.product is not None:
             # Unlike other claims, that for a product cannot be shared with another server.
             while self._claimer.is_claimed_elsewhere(id) and ledger.get(id) is None:
                 id = client_specific_id(id, client)
@@ -182,7 +174,7 @@ class WaitEvaluator:
             quota_check = checks[request.feature] = (
                 QuotaCheckResult() if is_counted else self.check_quotas(waiter, request, plan)
             )
-            if isinstance(request, PaidRequest):
+            if request.product is not None:
                 attempt.track_cap(request.asked.feature, quota_check.is_at_cap, self._context.now())
             if quota_check.blocker is not None:
                 return self._build_wait_condition(attempt, plans, request, quota_check)
@@ -196,7 +188,7 @@ class WaitEvaluator:
         return self._build_wait_condition(attempt, plans, request, checks[request.feature])
 
     def check_quotas(
-        self, waiter: Waiter, request: CheckoutRequest, plan: GrantPlan
+        self, waiter: Waiter, request: SeatRequest, plan: GrantPlan
     ) -> QuotaCheckResult:
         """Check the quotas for one feature of a request, given its position in the queue."""
         order, claimed = self.queue_order(waiter, request), waiter.condition.quotas
@@ -205,12 +197,12 @@ class WaitEvaluator:
         )
 
     def has_earlier_quota_waiter(
-        self, waiter: Waiter, request: CheckoutRequest, quota_check: QuotaCheckResult
+        self, waiter: Waiter, request: SeatRequest, quota_check: QuotaCheckResult
     ) -> bool:
         """Return whether an earlier request is waiting on the quota that blocks this one."""
         return self._quotas.has_earlier_waiter(quota_check, self.queue_order(waiter, request))
 
-    def is_short_of_seats(self, waiter: Waiter, request: CheckoutRequest) -> bool:
+    def is_short_of_seats(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether this server has too few seats, or owes them to an earlier request."""
         queue = self._grants.queue(request.feature)
         if (
@@ -223,19 +215,19 @@ class WaitEvaluator:
             is_behind and queue.ready[0] is not waiter and not self._may_overtake_in_queue(request)
         )
 
-    def queue_order(self, waiter: Waiter, request: CheckoutRequest) -> QueueOrder:
+    def queue_order(self, waiter: Waiter, request: SeatRequest) -> QueueOrder:
         """Return the request's sort key in its feature's queue."""
         return self._grants.waiting.sort_key_for(waiter, self._priority(request))
 
-    def _priority(self, request: CheckoutRequest) -> int:
-        return self._rules.queue_priority(request.feature, request.client, product_name(request))
+    def _priority(self, request: SeatRequest) -> int:
+        return self._rules.queue_priority(request.feature, request.client, request.product_name)
 
-    def _may_overtake_in_queue(self, request: CheckoutRequest) -> bool:
-        asked = original_request(request)
+    def _may_overtake_in_queue(self, request: SeatRequest) -> bool:
+        asked = request.asked
         return self._rules.may_overtake_in_queue(
             request.feature, request.count, request.client
         ) or (
-            asked is not request
+            request.product is not None
             and self._rules.may_overtake_in_queue(asked.feature, asked.count, asked.client)
         )
 
@@ -243,7 +235,7 @@ class WaitEvaluator:
         self,
         attempt: AcquireAttempt,
         plans: GrantPlans,
-        request: CheckoutRequest,
+        request: SeatRequest,
         quota_check: QuotaCheckResult,
     ) -> WaitCondition:
         """Build the condition for waiting in the queue of `request`'s feature."""
@@ -267,12 +259,12 @@ class WaitEvaluator:
             quota_check.quotas if attempt.acquire_request.wait_s else (),
             self._sharing_and_linger_groups(plans) + _level_groups(plans),
             self._may_overtake_in_queue(request),
-            product_of(request),
-            request.member.group if isinstance(request, PaidRequest) and request.member else "",
+            request.product,
+            request.member.group if request.member else "",
         )
 
     def _sharing_and_linger_groups(
-        self, plans: Sequence[tuple[CheckoutRequest, GrantPlan]]
+        self, plans: Sequence[tuple[SeatRequest, GrantPlan]]
     ) -> tuple[tuple[str, Hashable], ...]:
         """Return the groups of clients whose existing seats a request could share or reuse.
 
@@ -295,9 +287,9 @@ class WaitEvaluator:
         )
 
 
-def list_needed_seats(plans: GrantPlans) -> list[CheckoutRequest]:
+def list_needed_seats(plans: GrantPlans) -> list[SeatRequest]:
     """Return one request per feature for all the unused seats of it that `plans` need."""
-    needed: dict[str, CheckoutRequest] = {}
+    needed: dict[str, SeatRequest] = {}
     for request, plan in plans:
         if plan.needs_seats:
             other = needed.get(request.feature)
@@ -305,23 +297,23 @@ def list_needed_seats(plans: GrantPlans) -> list[CheckoutRequest]:
     return list(needed.values())
 
 
-def _add_requests(earlier: CheckoutRequest, request: CheckoutRequest) -> CheckoutRequest:
+def _add_requests(earlier: SeatRequest, request: SeatRequest) -> SeatRequest:
     """Return one request for the seats of both, which remembers what they pay for."""
     count = earlier.count + request.count
-    if not isinstance(request, PaidRequest):
+    if request.product is None:
         return structs.replace(request, count=count)
-    parts = (*earlier.includes, earlier.asked) if isinstance(earlier, PaidRequest) else (earlier,)
+    parts = (*earlier.includes, earlier.asked)
     return structs.replace(request, count=count, includes=parts)
 
 
 def _level_groups(plans: GrantPlans) -> tuple[tuple[str, Hashable], ...]:
     """Return the groups whose changes alter what a request costs, as for shared seats."""
-    products = tuple(product_of(request) for request, _ in plans)
-    members = (request.member for request, _ in plans if isinstance(request, PaidRequest))
+    products = tuple(request.product for request, _ in plans)
+    members = (request.member for request, _ in plans)
     return tuple({member.group: products for member in members if member}.items())
 
 
-def _equivalence_key(request: CheckoutRequest, plan: GrantPlan) -> tuple[object, ...]:
+def _equivalence_key(request: SeatRequest, plan: GrantPlan) -> tuple[object, ...]:
     """Return a key that is equal for requests that are served or blocked in the same way."""
     demand = plan.demand
     quotas = demand and (

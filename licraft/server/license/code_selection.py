@@ -13,8 +13,9 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
+from typing import Protocol
 
-from msgspec import Struct, structs
+from msgspec import Struct, UnsetType, structs
 
 from licraft.core.license_terms import (
     TermsDemand,
@@ -25,7 +26,7 @@ from licraft.core.license_terms import (
 from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout
 from licraft.core.product_version import covers_version
 from licraft.core.quota import QuotaClaim, QuotaState
-from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest
+from licraft.schema.checkouts import CheckoutsRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.manager import LicenseManager
@@ -52,7 +53,16 @@ class CodeFilter(Struct, frozen=True, gc=False):
     """For seats that a site is about to lease: the key of the only terms that will do."""
 
 
-def filter_for_request(request: CheckoutRequest | CheckoutsRequest) -> CodeFilter:
+class CodeRequest(Protocol):
+    """The fields of a request that determine which license codes can serve it."""
+
+    feature: str
+    version: str | None
+    options: list[str] | UnsetType
+    nonce: str | None
+
+
+def filter_for_request(request: CodeRequest | CheckoutsRequest) -> CodeFilter:
     """Return what a checkout request requires of its license code."""
     vendors = parse_vendor_fingerprints(request.nonce) if request.nonce else None
     return CodeFilter(request.version or None, tuple(request.options or ()), vendors)
@@ -94,7 +104,7 @@ class CodeSelector:
         self._signer = signer
         self._cache: dict[tuple[str, CodeFilter], CodeSelection] = {}
         self._cached_for: tuple[object, ...] = ()
-        self._latest: tuple[CheckoutRequest, CodeSelection] | None = None
+        self._latest: tuple[CodeRequest, CodeSelection] | None = None
 
     def select(self, feature: str, wanted: CodeFilter) -> CodeSelection:
         """Return the codes that fit. If none that fit can give a proof, return those without."""
@@ -107,7 +117,7 @@ class CodeSelector:
             found = known[feature, wanted] = self._compute_selection(feature, wanted)
         return found
 
-    def select_for_request(self, request: CheckoutRequest) -> CodeSelection:
+    def select_for_request(self, request: CodeRequest) -> CodeSelection:
         """Return the codes that fit a request. Each step of one checkout asks for them again."""
         if self._latest is not None and self._latest[0] is request:
             self._drop_outdated_selections()

@@ -6,7 +6,7 @@ import msgspec
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.prices import Product
-from licraft.schema.checkouts import CheckoutRequest, ClientInfo
+from licraft.schema.checkouts import ClientInfo
 
 NOBODY = ClientIdentity("", "", "", 0, "")
 
@@ -40,10 +40,10 @@ def client_fields(info: ClientInfo | None) -> ClientIdentity:
     return ClientIdentity(info.id, info.user, info.host, info.pid, info.app)
 
 
-def request_details(request: CheckoutRequest) -> tuple[str, str, str | None]:
-    """Return the request's project, display and required version, for its token."""
-    who = request.client or ClientInfo()
-    return who.project or "", who.display or "", request.version or None
+def request_details(client: ClientInfo | None, version: str | None) -> tuple[str, str, str | None]:
+    """Return a request's project, display and required version, for its token."""
+    who = client or ClientInfo()
+    return who.project or "", who.display or "", version or None
 
 
 def build_details(

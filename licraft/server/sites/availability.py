@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from licraft.core.site_seats import list_site_seats
 from licraft.core.sites import Site, resolve_limits
 from licraft.core.state import PoolState
-from licraft.schema.checkouts import CheckoutRequest
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.checkout.site_demand import DemandPublisher
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector, filter_for_request
@@ -104,7 +104,7 @@ class RemoteSeatEstimator:
         self._codes = codes
         self._demand = demand
 
-    def count_for(self, request: CheckoutRequest) -> int:
+    def count_for(self, request: SeatRequest) -> int:
         """Return the estimate, which is 0 in a pool that is no site and has none."""
         if not self._demand.is_enabled:
             return 0

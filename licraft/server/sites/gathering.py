@@ -18,6 +18,7 @@ from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import AcquireRequest
 from licraft.server.checkout.grant_plan import AdmissionOptions
+from licraft.server.checkout.seat_request import request_own_seats
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter
 from licraft.server.seats.grants import GrantManager
@@ -94,7 +95,12 @@ class SeatGatherer:
         options = AdmissionOptions(may_share=False, is_reacquiring=True, code_filter=wanted)
         acquired = await self._acquirer.acquire_all(
             AcquireRequest(
-                [request], client, wait_s, since=since, options=options, is_counted=False
+                [request_own_seats(request)],
+                client,
+                wait_s,
+                since=since,
+                options=options,
+                is_counted=False,
             )
         )
         if not isinstance(acquired, list):
