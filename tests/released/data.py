@@ -347,15 +347,20 @@ def write(folder: Path, record_more: Callable[[ServerPool], None]) -> None:
             record_more(pool)
             # The last grant dates the recording (see `recorded_at_s`).
             pool.checkin("alpha", pool.checkout("alpha", "cad", 1, id="ann-5", client=ANN)["token"])
-            pool.stop("alpha")
-            ignored = shutil.ignore_patterns(*NOT_KEPT)
-            shutil.copytree(pool.directory / "data/alpha", folder / "alpha", ignore=ignored)
-            for path in (folder / "alpha" / binary for binary in BINARY):
-                path.with_suffix(".txt").write_text(as_text(path.read_bytes()), "ascii")
-                path.unlink()
-            shutil.copy(pool.directory / "vendor.pub", folder)
+            keep_directory(pool, folder)
         finally:
             pool.close()
+
+
+def keep_directory(pool: ServerPool, folder: Path) -> None:
+    """Stop a pool's only server, and store its files in the form that `unpack` reads."""
+    pool.stop("alpha")
+    ignored = shutil.ignore_patterns(*NOT_KEPT)
+    shutil.copytree(pool.directory / "data/alpha", folder / "alpha", ignore=ignored)
+    for path in (folder / "alpha" / binary for binary in BINARY):
+        path.with_suffix(".txt").write_text(as_text(path.read_bytes()), "ascii")
+        path.unlink()
+    shutil.copy(pool.directory / "vendor.pub", folder)
     (folder / "alpha.yaml").write_text(CONFIG)
 
 

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from licraft.core.state_version import LATEST_STATE_VERSION
-from released import calls, data, exports, messages, replicated, text
+from released import calls, data, exports, license_models, messages, replicated, text
 
 FOLDER = Path(__file__).parent
 FORMATS = sorted(FOLDER.glob("format-*"))
@@ -30,6 +30,7 @@ def write_newest() -> None:
     write_lines(folder / "messages.txt", messages.lines())
     write_pool_files(folder)
     exports.write_register(folder / "register")
+    license_models.write(folder)
 
 
 def write_pool_files(folder: Path) -> None:

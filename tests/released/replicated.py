@@ -19,6 +19,7 @@ from types import FrameType
 from typing import Any
 
 from hypothesis import HealthCheck, Phase, given, settings
+from property.any_commands.walk import Walk
 from support.strategies import histories
 
 from licraft import core
@@ -34,6 +35,7 @@ from licraft.core.codec import (
 from licraft.core.commands import Claim, Command, ForgetMoves, LogEntry, PreferLeader
 from licraft.core.rules import RULES
 from licraft.core.state import PoolState
+from licraft.core.state_version import LATEST_STATE_VERSION
 from released import scripted_logs
 
 DIGITS = 12
@@ -183,9 +185,28 @@ def logs(examples: int = 500) -> list[list[LogEntry]]:
     while True:
         happened, log = max(found, key=lambda each: len(each[0] - seen) / (10 + len(each[1])))
         if not happened - seen:
-            return chosen
+            return chosen + _walks_with_other_commands(chosen)
         seen |= happened
         chosen.append(log)
+
+
+def _walks_with_other_commands(logs: list[list[LogEntry]]) -> list[list[LogEntry]]:
+    """Return random logs in which the commands take effect that have none in `logs`."""
+
+    def kinds(log: list[LogEntry]) -> set[str]:
+        return {kind for kind, effect, *_ in _outcomes(log) if effect == "done"}
+
+    found = []
+    for number in range(1, 80):
+        walk = Walk(number * LATEST_STATE_VERSION - 1)  # It begins with the newest version.
+        walk.go()
+        log = [decode_entry(entry) for entry in walk.log]
+        found.append((kinds(log), log))
+    seen, chosen = set[str]().union(*map(kinds, logs)), []
+    while (best := max(found, key=lambda each: len(each[0] - seen)))[0] - seen:
+        seen |= best[0]
+        chosen.append(best[1])
+    return chosen
 
 
 def _happenings(log: Sequence[LogEntry]) -> set[object]:

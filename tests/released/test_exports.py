@@ -38,6 +38,8 @@ def restored_by_the_release(folder):
     said = read_json(folder / "saved-pool/restored.json")
     for feature in (said["distribution show cad"], *said["features"]["features"]):
         del feature["reserved"]
+    for instance in said["GET /v1/pool"].get("instances", [])[-1:]:
+        del instance["id"]  # Each restore generates a new one.
     return said
 
 

@@ -15,7 +15,7 @@ every_format = pytest.mark.parametrize("folder", formats.FORMATS, ids=lambda fol
 
 
 def test_the_released_formats_exist() -> None:
-    assert [folder.name for folder in formats.FORMATS[:3]] == ["format-1", "format-2", "format-3"]
+    assert [folder.name for folder in formats.FORMATS[:4]] == [f"format-{n}" for n in range(1, 5)]
 
 
 @every_format

@@ -35,7 +35,7 @@ DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*",
 """What a release needs in addition to today's development environment."""
 
 
-@pytest.fixture(params=["8784bca", "1d774c8", "94bd2dce"])
+@pytest.fixture(params=["8784bca", "1d774c8", "94bd2dce", "5a956fb1"])
 def python(request, tmp_path):
     """The command of a Python that has a release as its licraft."""
     source, installed = tmp_path / "source.tar", tmp_path / "release"

@@ -7,7 +7,7 @@ from itertools import groupby
 REAL_TIME = re.compile(
     r"tests/(docs|page|conformance|contract|generated|integration|kubernetes)/"
     r"|tests/(unit/cli/test_cli_demo|chaos/test_real_pools)"
-    r"|tests/released/test_(exports|formats|http_api|upgrade)"
+    r"|tests/released/test_(exports|formats|http_api|license_models\.|upgrade)"
 )
 """Matches the tests that mostly wait in real time and use little CPU."""
 REAL_TIME_WORKERS = 3
