@@ -38,6 +38,7 @@ from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.checkout.site_demand import DemandPublisher
+from licraft.server.checkout.undelivered_steps import UndeliveredSteps
 from licraft.server.checkout.wait_evaluator import GrantPlans, WaitEvaluator, list_needed_seats
 from licraft.server.consensus.table_publisher import TablePublisher
 from licraft.server.context import ServerContext
@@ -92,6 +93,7 @@ class SeatAcquirer:
         self._rules = rules
         self._claimer = claimer
         self._steps = steps
+        self._undelivered = UndeliveredSteps(grants)
         self._modes = modes
         self.remote = remote
         self.evaluator = WaitEvaluator(
@@ -248,9 +250,8 @@ class SeatAcquirer:
                 self.remote.release_shares(
                     [got.checkout.token for got in attempt.remote_shares.values()]
                 )
-        if not isinstance(done, list):
-            for id in attempt.booked_ids.values():
-                self._grants.checkin(id)
+                for id in attempt.booked_ids.values():
+                    self._undelivered.abandon(id)
         attempt.pinned_claim_ids, attempt.remote_shares = [], {}
         attempt.claimed_ids, attempt.booked_ids, attempt.offered_groups = set(), {}, set()
         return done
@@ -513,9 +514,10 @@ class SeatAcquirer:
         """
         id, client = request.id, attempt.acquire_request.client
         if plan.kind is GrantKind.BOOKED:
-            effect = await self._steps.take_booked_seats(
+            taking = self._steps.take_booked_seats(
                 id, request.feature, request.count, client, request.product
             )
+            effect = await self._undelivered.commit(id, taking)
         elif plan.demand is None or id in attempt.claimed_ids:
             return True
         else:
@@ -571,6 +573,7 @@ class SeatAcquirer:
         state, checkout, request = self._context.state, acquired.checkout, acquired.request
         response = self._responses.build_grant(checkout, state.ttl_s)
         if is_step_checkout(checkout.id):
+            self._undelivered.mark_delivered(checkout.id)
             return response
         if state.policy.number:
             after_s = self._modes.idle_timeouts.timeout_s(checkout, request.client)
