@@ -240,7 +240,15 @@ class ClientComponents:
         )
         direct_claims = DirectClaims(grants, admission, responses, rules, quotas)
         retries = RetryResolver(
-            context, grants, responses, rules, job_steps, acquirer, proofs, direct_claims
+            context,
+            grants,
+            responses,
+            rules,
+            job_steps,
+            acquirer,
+            proofs,
+            direct_claims,
+            heartbeat_checkin.checkin,
         )
         self.checkouts = checkouts = CheckoutHandler(
             replicated,

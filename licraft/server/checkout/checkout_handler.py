@@ -93,11 +93,22 @@ class CheckoutHandler:
         self._modes = modes
         self._checkin = checkin
         self._retries = retries
+        self._retried_ids = retries.retried_ids
         self._quota_shares = shares
         self._direct_claims = direct_claims
         self._ids = IdGenerator()
 
-    def checkout(
+    def checkout(self, request: CheckoutRequest) -> CheckoutResult | Awaitable[CheckoutResult]:
+        """Grant seats of one feature, and return the HTTP status and body.
+
+        The status is 201 for a new checkout, and 200 for a retry of a request that was already
+        granted. Any other status is a denial.
+        """
+        if request.retry or request.id in self._retried_ids:
+            return self._retry_checkout(request)
+        return self._checkout_once(request)
+
+    def _checkout_once(
         self,
         request: CheckoutRequest,
         instead_of: str = "",
@@ -105,20 +116,17 @@ class CheckoutHandler:
         way: SeatRequest | None = None,
         code_filter: CodeFilter | None = None,
     ) -> CheckoutResult | Awaitable[CheckoutResult]:
-        """Grant seats of one feature, and return the HTTP status and body.
-
-        The status is 201 for a new checkout, and 200 for a retry of a request that was already
-        granted. Any other status is a denial.
+        """Handle a request on this server, regardless of its attempts on other servers.
 
         `instead_of` is the token of a checkout whose seats the request may reuse. If the request
         has a nonce, a signed license proof is added to the response; pass `is_proved` if the caller
         adds that proof itself. `way` and `code_filter` are for offline checkouts, which choose how
         to pay, share no seats, and require more of their license code.
         """
-        if request.retry:
-            return self._retry_checkout(request)
         if request.nonce and not is_proved:
-            return self._proofs.checkout_with_proof(request, self.checkout(request, is_proved=True))
+            return self._proofs.checkout_with_proof(
+                request, self._checkout_once(request, is_proved=True)
+            )
         if request.instead_of:
             return self._replace_checkout(request, request.instead_of)
         denial = self._responses.check_can_grant()
@@ -207,11 +215,9 @@ class CheckoutHandler:
     async def _retry_checkout(self, request: CheckoutRequest) -> CheckoutResult:
         """Return the checkout that an earlier attempt got on any server, or else grant one."""
         id = self._ids.make_checkout_id(request.id, request.client.id if request.client else "")
-        resolved = await self._retries.resolve(request, [msgspec.structs.replace(request, id=id)])
-        if isinstance(resolved, list):
-            return 200, resolved[0]
-        result = self.checkout(resolved)
-        return result if isinstance(result, tuple) else await result
+        parts = [msgspec.structs.replace(request, id=id)]
+        status, result = await self._retries.run(request, parts, self._checkout_once)
+        return status, result if isinstance(result, Problem) else result[0]
 
     def _build_options(
         self, request: CheckoutRequest, instead_of: str, wanted: CodeFilter | None
@@ -280,7 +286,7 @@ class CheckoutHandler:
         if request.client is not None:
             asked = msgspec.structs.replace(request.asked, client=with_public_id(request.client))
             request = msgspec.structs.replace(request, asked=asked, client=asked.client)
-        result = self.checkout(request.asked, way=request, code_filter=wanted)
+        result = self._checkout_once(request.asked, way=request, code_filter=wanted)
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Authorization) and response.id != request.id:
             self._grants.checkin(response.id)
@@ -290,7 +296,7 @@ class CheckoutHandler:
     async def _replace_checkout(self, request: CheckoutRequest, token: str) -> CheckoutResult:
         """Grant the request and, if that succeeds, check in the checkout identified by `token`."""
         alone = msgspec.structs.replace(request, instead_of=UNSET)
-        result = self.checkout(alone, instead_of=token, is_proved=True)
+        result = self._checkout_once(alone, instead_of=token, is_proved=True)
         status, response = result if isinstance(result, tuple) else await result
         if isinstance(response, Authorization) and response.token != token:
             ended = self._checkin(CheckinRequest([token]))

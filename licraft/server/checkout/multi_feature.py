@@ -55,8 +55,11 @@ class MultiFeatureHandler:
         The status is 201 for new checkouts, and 200 for a retry of a request that was already
         granted. Any other status is a denial.
         """
-        if request.retry:
+        if request.retry or request.id in self._retries.retried_ids:
             return self._retry_checkout(request)
+        return self._checkout_once(request)
+
+    def _checkout_once(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
         result = self._checkout_without_proof(request)
         if request.nonce:
             return self._proofs.await_checkouts_and_add_proofs(request, result)
@@ -64,11 +67,9 @@ class MultiFeatureHandler:
 
     async def _retry_checkout(self, request: CheckoutsRequest) -> CheckoutsResult:
         """Return the checkouts that an earlier attempt got on any server, or else grant them."""
-        resolved = await self._retries.resolve(request, self._split_by_feature(request))
-        if isinstance(resolved, list):
-            return 200, CheckoutsAnswer(resolved)
-        result = self.checkout(resolved)
-        return result if isinstance(result, tuple) else await result
+        parts = self._split_by_feature(request)
+        status, result = await self._retries.run(request, parts, self._checkout_once)
+        return status, result if isinstance(result, Problem) else CheckoutsAnswer(result)
 
     def _checkout_without_proof(self, request: CheckoutsRequest) -> Awaitable[CheckoutsResult]:
         client = self._ids.ensure_client_id(client_fields(request.client))

@@ -4,6 +4,10 @@ A first attempt is handled locally. If the client marks a request as a `retry`, 
 may have reached any server, so all are asked first. A server that has granted the request returns
 that grant. A server where it is still waiting withdraws it, and the retry takes over its position.
 
+Attempts can arrive in any order, even after the client has checked its seats in. A retry is refused
+if any server knows that the checkout has ended. Every server also remembers the IDs that it was
+asked about, so that it recognizes a first attempt that arrives after its retry.
+
 This is best effort, because a silent server is skipped. A duplicate uses seats of its server's own
 allocation, so it cannot cause an over-issue, and it expires because its client does not renew it.
 """
@@ -11,24 +15,29 @@ allocation, so it cannot cause an over-issue, and it expires because its client 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
 from typing import TypeVar
 
 import msgspec
 from msgspec import UNSET, structs
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.command_outcomes import DenialCode
 from licraft.core.ledger import LedgerCheckout
 from licraft.schema.checkouts import (
     Authorization,
+    CheckinRequest,
     CheckoutRequest,
     CheckoutsAnswer,
     CheckoutsRequest,
 )
+from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import AcquiredCheckout
 from licraft.server.checkout.direct_claims import DirectClaims
 from licraft.server.checkout.grant_plan import GrantKind
+from licraft.server.checkout.heartbeat import CheckinResult
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -46,6 +55,20 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
 
 RequestT = TypeVar("RequestT", CheckoutRequest, CheckoutsRequest)
+_Response = tuple[int, Authorization | CheckoutsAnswer | Problem]
+_Result = tuple[int, list[Authorization] | Problem]
+
+_MAX_RETRIED_IDS = 10_000
+_SUPERSEDED = Problem(409, DenialCode.SUPERSEDED, "a retry of this request has taken its place")
+_ENDED = Problem(
+    400,
+    DenialCode.INVALID_REQUEST,
+    "the checkout with this id has already ended: omit `retry` to check out again",
+    field="retry",
+)
+"""Released clients also mark a request as a retry if their application reuses an ID. They repeat it
+unmarked after this response, as they do for an older server that rejects the field.
+"""
 
 
 class _Retry(msgspec.Struct, array_like=True):
@@ -53,6 +76,23 @@ class _Retry(msgspec.Struct, array_like=True):
 
     id: str
     parts: list[CheckoutRequest]
+    is_unmarked: bool = False
+    """Whether this is a first attempt that has arrived after its retry, or a reuse of the ID."""
+
+    @property
+    def client(self) -> ClientIdentity:
+        return client_fields(self.parts[0].client)
+
+
+@dataclass(slots=True)
+class _RetryRecord:
+    """What a server remembers about a request that was retried on any server."""
+
+    client_id: str
+    running: int = 0
+    """The number of its retries that are in progress on this server."""
+    has_overtaken: bool = False
+    """Whether a retry was executed here although no server knew of an earlier attempt."""
 
 
 class _EarlierAttempt(msgspec.Struct, array_like=True):
@@ -60,6 +100,10 @@ class _EarlierAttempt(msgspec.Struct, array_like=True):
 
     granted: list[Authorization]
     waited_s: float = 0.0
+    # Servers before state version 5 neither send nor read these fields.
+    has_ended: bool = False
+    is_retry_running: bool = False
+    was_overtaken: bool = False
 
 
 RETRY_RPC: Rpc[list[_Retry], list[_EarlierAttempt | None]] = Rpc(
@@ -86,7 +130,11 @@ class RetryResolver:
         acquirer: SeatAcquirer,
         proofs: ProofIssuer,
         direct_claims: DirectClaims,
+        checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
     ) -> None:
+        self.retried_ids: dict[str | None, _RetryRecord] = {}
+        """The IDs of recent retries. An unmarked request with one of them must go through `run`."""
+        self._checkin = checkin
         self._direct_claims = direct_claims
         self._context = context
         self._grants = grants
@@ -98,31 +146,84 @@ class RetryResolver:
         self._batcher = RpcBatcher(context, RETRY_RPC)
         context.peers.register(RETRY_RPC, lambda _, retries: self._find_all_locally(retries))
 
-    async def resolve(
-        self, request: RequestT, parts: Sequence[CheckoutRequest]
-    ) -> list[Authorization] | RequestT:
-        """Return the checkouts that an earlier attempt got, or else the request to run here.
+    async def run(
+        self,
+        request: RequestT,
+        parts: Sequence[CheckoutRequest],
+        execute: Callable[[RequestT], _Response | Awaitable[_Response]],
+    ) -> _Result:
+        """Return the outcome of another attempt of this request, or else `execute` it here.
 
         `parts` has one request for each feature, with its checkout ID.
         """
+        retry = _Retry(request.id or "", list(parts), is_unmarked=not request.retry)
         request = structs.replace(request, retry=UNSET)
         # Without these two IDs, no server could tell a retry from another client's request.
-        if not (request.id and request.client and request.client.id):
-            return request
+        is_anonymous = not (retry.id and retry.client.id)
+        is_unrelated = retry.is_unmarked and self._find_record(retry) is None
         # A server that is about to refuse the request must not withdraw it elsewhere.
-        if self._responses.check_can_grant() is not None:
-            return request
-        retry = _Retry(request.id, list(parts))
+        if is_anonymous or is_unrelated or self._responses.check_can_grant() is not None:
+            await self._rules.wait_until_loaded()
+            return await _await_result(execute(request))
+        record = self._record_retry(retry)
+        record.running += not retry.is_unmarked
+        try:
+            found = await self._find_attempts(retry)
+            if found.granted:
+                return 200, found.granted
+            if retry.is_unmarked:
+                if found.is_retry_running or (found.was_overtaken and found.has_ended):
+                    return _SUPERSEDED.status, _SUPERSEDED
+            elif not found.waited_s:
+                if found.has_ended:
+                    return _ENDED.status, _ENDED
+                record.has_overtaken = True
+            await self._rules.wait_until_loaded()
+            waited_s = max(float(request.waited or 0.0), found.waited_s)
+            response = execute(structs.replace(request, waited=waited_s or UNSET))
+            result = await _await_result(response)
+            may_have_waited = request.wait and not isinstance(response, tuple)
+            if may_have_waited and not (found.has_ended or retry.is_unmarked):
+                return await self._undo_if_ended(retry, result)
+            return result
+        finally:
+            record.running -= not retry.is_unmarked
+
+    async def _undo_if_ended(self, retry: _Retry, result: _Result) -> _Result:
+        """Give up new seats if an attempt that the retry missed was checked in while it waited."""
+        status, granted = result
+        if status != 201 or isinstance(granted, Problem):
+            return result
+        if not any(each and each.has_ended for each in await self._ask_peers(retry)):
+            return result
+        ended = self._checkin(CheckinRequest([each.token for each in granted]))
+        if not isinstance(ended, tuple):
+            await ended
+        return _ENDED.status, _ENDED
+
+    def _find_record(self, retry: _Retry) -> _RetryRecord | None:
+        record = self.retried_ids.get(retry.id)
+        return record if record is not None and record.client_id == retry.client.id else None
+
+    def _record_retry(self, retry: _Retry) -> _RetryRecord:
+        if (record := self._find_record(retry)) is None:
+            record = self.retried_ids[retry.id] = _RetryRecord(retry.client.id)
+            if len(self.retried_ids) > _MAX_RETRIED_IDS:
+                del self.retried_ids[next(iter(self.retried_ids))]
+        return record
+
+    async def _find_attempts(self, retry: _Retry) -> _EarlierAttempt:
+        """Return what all reachable servers know about other attempts of a request."""
         found = [await self._find_locally(retry)]
-        if not (found[0] and found[0].granted):
-            found += await self._ask_peers(retry)
-        waited_s = float(request.waited or 0.0)
-        for attempt in filter(None, found):
-            if attempt.granted:
-                return attempt.granted
-            waited_s = max(waited_s, attempt.waited_s)
-        await self._rules.wait_until_loaded()
-        return structs.replace(request, waited=waited_s or UNSET)
+        if retry.is_unmarked or not found[0].granted:
+            found += filter(None, await self._ask_peers(retry))
+        return _EarlierAttempt(
+            next((each.granted for each in found if each.granted), []),
+            max(each.waited_s for each in found),
+            any(each.has_ended for each in found),
+            any(each.is_retry_running for each in found),
+            any(each.was_overtaken for each in found),
+        )
 
     async def _ask_peers(self, retry: _Retry) -> list[_EarlierAttempt | None]:
         """Return the responses of the other servers, up to the first that has a grant."""
@@ -147,11 +248,14 @@ class RetryResolver:
         await self._batcher.run_in_time(map(find, range(len(retries))))
         return found
 
-    async def _find_locally(self, retry: _Retry) -> _EarlierAttempt | None:
-        """Withdraw the request if it is waiting on this server, and return its grant, if any."""
-        client = client_fields(retry.parts[0].client)
-        await self._direct_claims.wait_for(retry.parts[0].id or "")
-        waited_s = await self._acquirer.withdraw(retry.parts, client)
+    async def _find_locally(self, retry: _Retry) -> _EarlierAttempt:
+        """Return what has become of a request on this server. A retry withdraws it if it waits."""
+        client, waited_s, record = retry.client, 0.0, self._record_retry(retry)
+        if retry.is_unmarked:
+            del self.retried_ids[retry.id]  # Any further unmarked request is a new one.
+        else:
+            await self._direct_claims.wait_for(retry.parts[0].id or "")
+            waited_s = await self._acquirer.withdraw(retry.parts, client)
         acquired = [
             AcquiredCheckout(request_own_seats(part), checkout, GrantKind.ALREADY_GRANTED)
             for part in retry.parts
@@ -159,7 +263,14 @@ class RetryResolver:
         ]
         # Returning a grant renews it, which needs a lease. A draining server still has one.
         if len(acquired) < len(retry.parts) or self._responses.check_can_serve() is not None:
-            return _EarlierAttempt([], waited_s) if waited_s else None
+            has_ended = self._grants.tombstones.has_request_ended
+            return _EarlierAttempt(
+                [],
+                waited_s,
+                any(has_ended(part.id or "", client) for part in retry.parts),
+                record.running > 0,
+                record.has_overtaken,
+            )
         for each in acquired:
             self._grants.renew(each.checkout)
         answer = CheckoutsAnswer([self._acquirer.build_response(each) for each in acquired])
@@ -182,3 +293,10 @@ class RetryResolver:
             is_same_request(known, name, part.count, client) for name in features
         )
         return known if repeats else None
+
+
+async def _await_result(response: _Response | Awaitable[_Response]) -> _Result:
+    status, body = response if isinstance(response, tuple) else await response
+    if isinstance(body, CheckoutsAnswer):
+        return status, body.authorizations
+    return status, body if isinstance(body, Problem) else [body]

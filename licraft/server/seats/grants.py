@@ -374,6 +374,7 @@ class GrantManager:
                 and self._unemitted_grants.pop(id, None) is not None
             ):
                 self._events.skipped_brief += 2
+                self._events.skipped_ids.append(id)
             else:
                 self._events.record_checkout_end(checkout, kind)
             if self.ledger.departing:
@@ -394,6 +395,8 @@ class GrantManager:
             self._events.record_checkout_end(checkout, kind)
             self._queue_change_for_leader(id, None)
             self.return_to_booking(checkout)
+            if kind is not EventKind.EXPIRED:
+                self.tombstones.mark_step_ended(id, checkout.client)
         return checkout
 
     def _persist_checkout_end(self, id: str) -> None:

@@ -223,6 +223,10 @@ class Tombstones:
         """Record the end of a request whose checkout has another ID, or outlives the request."""
         self.mark_permanently_ended(_REQUEST_PREFIX + id, client)
 
+    def mark_step_ended(self, id: str, client: ClientIdentity) -> None:
+        """Record the end of a job step under the ID that it sent, which outlives its booking."""
+        self.mark_request_ended(id.partition("@")[2].partition(".")[2], client)
+
     def mark_reacquired(self, id: str, client: ClientIdentity) -> None:
         """Record that a client has been given new seats for a checkout marked as lost.
 
