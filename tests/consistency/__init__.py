@@ -1,0 +1,19 @@
+"""A reference model of licraft's rules, and a test that real pools agree with it.
+
+The model is written from the manual, and imports nothing from licraft. Read it in this order:
+
+    vocabulary   license codes, policy rules, requests, operations and responses
+    sold         whether claims fit into what the vendor sold
+    state        who holds what
+    admission    the ways to serve one request, and what stands in their way
+    responses    which grants and denials are right, and the order of the queue
+    model        how operations, timers and responses change the state
+
+The rest is the test:
+
+    generator    random configurations, each with a random subset of licraft's traits
+    wire         translation between the vocabulary and licraft's formats
+    driver       performs operations on an `InProcessPool`, and collects its responses
+    run          plays a configuration on a pool and on the model, and shrinks failures
+    suite        the command line, `python -m tests.consistency`
+"""

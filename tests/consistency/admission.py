@@ -1,0 +1,564 @@
+"""Whether a request may be granted: the routes by which it could be served, and their obstacles.
+
+The manual leaves some choices to the pool, such as which code a seat is under. An obstacle is
+*certain* if it exists whatever the pool has chosen, and otherwise only possible. The pool must not
+take a route with a certain obstacle, and must not deny a request that has a route without any.
+"""
+
+from dataclasses import replace
+from itertools import combinations
+from math import inf
+
+from consistency import sold
+from consistency.sold import Claim
+from consistency.state import Holder, Holding, NamedUser
+from consistency.vocabulary import Checkout, TakeOffline, Terse, value
+
+DENIAL_CODES = {
+    "license": {"not_licensed"},
+    "named_users": {"not_licensed"},
+    "access": {"excluded"},
+    "hours": {"excluded"},
+    "limit": {"limit_reached"},
+    "offline": {"not_licensed", "excluded", "limit_reached"},
+    "reservation": {"limit_reached", "no_seats"},
+    **{cause: {"no_seats"} for cause in ("seats", "terms", "cap", "booking", "queue")},
+    "reuse": set(),
+}
+"""The causes of obstacles, each with the codes of the denials that it justifies."""
+
+
+@value
+class Obstacle(Terse):
+    cause: str
+    feature: str
+    is_certain: bool = True
+
+
+@value
+class Route(Terse):
+    """One way to serve one part of a request. Without a holding to draw on, it takes free seats."""
+
+    claim: Claim
+    joins: Holding | None = None
+    replaces: tuple[Holding, ...] = ()
+    booking: Holding | None = None
+
+
+def obstacle_if(cause, feature, certain, possible=False):
+    return [Obstacle(cause, feature, bool(certain))] if certain or possible else []
+
+
+def is_blocked(obstacles):
+    return any(each.is_certain for each in obstacles)
+
+
+# Routes.
+
+
+def list_routes(state, request, part):
+    """Return the routes for a part of a request. Each has a rank; the lowest is preferred."""
+    return [
+        ((choice, *rank), route)
+        for choice, feature in enumerate((part, *request.alternatives))
+        for rank, route in _routes_to(state, request, feature, request.parts[part])
+    ]
+
+
+def _routes_to(state, request, feature, count):
+    own = Claim(feature, count, request.client, request.version, request.edition, request.proof)
+    own = replace(
+        own, may_level=isinstance(request, Checkout), offline_hours=_offline_hours(request)
+    )
+    claims = [_at_price(state, own, price) for price in state.prices(feature)]
+    if state.seat_codes(feature) or not claims:
+        claims.insert(0, own)
+
+    booked = {each.claim.feature: each for each, _ in state.held_by(request.job)}
+    if booking := booked.get(feature):
+        steps = [
+            Route(replace(claim, may_level=False), booking=booking)
+            for claim in claims
+            if claim.counted == booking.claim.counted
+            if not claim.price
+            or (claim.is_covered_by(claim.price) and claim.units <= booking.claim.units)
+        ]
+        if steps:
+            yield from (((0,), step) for step in steps)
+            return
+
+    exchanged = [each for each, _ in state.held_by(request.instead_of) if len(each.holders) == 1]
+    for position, claim in enumerate(claims):
+        if claim.price and (units := booked.get(claim.counted)) and not units.claim.price:
+            yield (1, position), Route(replace(claim, may_level=False), booking=units)
+        rank = _rank_payment(state, claim), position
+        held = state.holdings_of(claim.counted)
+        for seat in held:
+            if _may_join(state, request, claim, seat):
+                yield (*rank, 0), Route(claim, joins=seat)
+        spare = [h for h in held if _lingers_for(h, claim) or (h in exchanged and not h.job)]
+        for size in range(1, len(spare) + 1):
+            for old in combinations(spare, size):
+                is_alike = all(_is_same_product(each.claim, claim) for each in old)
+                yield (*rank, 1 if is_alike else 3), Route(claim, replaces=old)
+        yield (*rank, 2), Route(claim)
+
+
+def _is_same_product(one, other):
+    return (one.feature, one.level_group) == (other.feature, other.level_group)
+
+
+def _at_price(state, claim, price):
+    provers = {code.prover for code in state.seat_codes(price.paid_with)}
+    return replace(claim, price=price, levels_apart=len(provers) > 1)
+
+
+def _offline_hours(request):
+    """The pool may shorten an offline seat, so any code will do that allows offline use."""
+    return 1 if isinstance(request, TakeOffline) else 0
+
+
+def _rank_payment(state, claim):
+    """What costs the user least comes first (tokens.rst, "Alternatives")."""
+    if not claim.price:
+        return 2
+    claims = state.claims_in_use(claim.counted)
+    group = [each for each in claims if claim.level_group and each.level_group == claim.level_group]
+    if not group:
+        return 4
+    return 0 if sold.charge([*group, claim]) == sold.charge(group) else 3
+
+
+def _may_join(state, request, claim, seat):
+    """A new program is judged by the current license, against every program on the seat."""
+    if claim.price or seat.claim.price or seat.job or seat.lingers:
+        return False
+    codes = [code for code in state.seat_codes(claim.feature) if code.share]
+    return (
+        isinstance(request, Checkout)
+        and seat.is_checkout
+        and claim.count == seat.claim.count
+        and any(_may_share(code, request, seat) for code in codes)
+    )
+
+
+def _may_share(code, request, seat):
+    group = request.client.group(code.share)
+    staying = [each for each in seat.holders if each.request.id != request.instead_of]
+    is_alike = group and all(group == client.group(code.share) for client in seat.clients)
+    return is_alike and len(staying) < code.share_limit
+
+
+def _lingers_for(holding, claim):
+    key = "user", "host"
+    return holding.lingers and holding.claim.client.group(key) == claim.client.group(key)
+
+
+def follow(state, request, route, seats=None):
+    """Return the state after a grant by this route. `seats` is the response, if there is one."""
+    claim = route.claim
+    holder = Holder(request, state.hour, state.first_rule("max_time", claim))
+    codes = sold.usable_codes(state.codes, claim)
+    if (
+        seats
+        and not claim.price
+        and claim.count == 1
+        and _is_counted_per_code(state, request, claim)
+    ):
+        shown = seats.edition, seats.version
+        codes = frozenset(code for code in codes if (code.edition, code.version) == shown) or codes
+    if seat := route.joins:
+        holding = replace(
+            seat,
+            claim=_merge(seat.claim, claim),
+            holders=(*seat.holders, holder),
+            timeout=None,
+            codes=seat.codes | codes,
+        )
+    else:
+        job = route.booking and (request.job, route.booking.claim.feature)
+        holding = Holding(claim, request, (holder,), codes, seats.until if seats else inf, job)
+    state = state.without(route.replaces).swap(route.joins, holding)
+    if state.count_places(claim.counted):
+        old = state.find_user(claim.counted, claim.client.user)
+        new = old or NamedUser(claim.counted, claim.client.user)
+        new = replace(new, first_used_hour=min(new.first_used_hour, state.hour))
+        if not holding.is_booking:
+            editions = new.editions | {code.edition for code in codes}
+            new = replace(new, uses=new.uses | {_use_of_place(claim)}, editions=editions)
+        state = state.swap_user(old, new)
+    return state
+
+
+def _merge(seat, joining):
+    """Return the claim of a shared seat, which must cover all its programs."""
+    return replace(
+        seat,
+        version=max(seat.version, joining.version),
+        edition=seat.edition or joining.edition,
+        prover=seat.prover or joining.prover,
+        proof=seat.proof or joining.proof,
+        is_shared=True,
+    )
+
+
+def _use_of_place(claim):
+    return replace(claim, count=1, proof=None, offline_hours=0)
+
+
+def _is_counted_per_code(state, request, claim):
+    """See the table in licenses.rst, "Codes with different terms"."""
+    options = {code.options for code in state.seat_codes(claim.counted)}
+    return bool(len(options) > 1 or claim.prover or isinstance(request, TakeOffline))
+
+
+# Obstacles.
+
+
+def find_obstacles(state, request, route):
+    """Return all that stands in the way of a route, except for the queue."""
+    found = [*_check_access(state, request, route), *_check_license(state, route)]
+    found += _check_named_users(state, route.claim)
+    if route.claim.units == inf:
+        return found
+    after = follow(state, request, route)
+    found += _check_limits(after, route)
+    if isinstance(request, TakeOffline):
+        found += check_offline_rules(after, route.claim, request.hours)
+    if any(each.cause == "license" and each.is_certain for each in found):
+        return found
+    found += _check_reuse(state, request, route)
+    found += _check_seats(state, after, route)
+    found += _check_terms(state, after, route)
+    found += _check_cap(after, route)
+    found += _check_reservations(state, after, route)
+    return found
+
+
+def _check_license(state, route):
+    claim = route.claim
+    is_priced = not claim.price or (claim.is_covered_by(claim.price) and claim.units < inf)
+    is_licensed = is_priced and sold.usable_codes(state.codes, claim)
+    return obstacle_if("license", claim.feature, not is_licensed)
+
+
+def _check_access(state, request, route):
+    """The first matching `allow` or `deny` rule decides, for the product and for its units."""
+    claim = route.claim
+    for feature in {claim.feature, claim.counted}:
+        rules = state.rules("allow deny", feature, client=claim.client)
+        if rules and rules[0].kind == "deny":
+            is_booked = route.booking and feature in (route.booking.claim.feature, claim.counted)
+            is_certain = not (is_booked or request.instead_of)
+            yield Obstacle("hours" if rules[0].hours else "access", claim.feature, is_certain)
+            if any(rule.kind == "deny" and not rule.hours for rule in rules[1:]):
+                yield Obstacle("access", claim.feature, is_certain=False)
+
+
+def _check_named_users(state, claim):
+    feature = claim.counted
+    if not (places := state.count_places(feature)):
+        return []
+    users, own = state.users_of(feature), state.find_user(feature, claim.client.user)
+    codes = state.seat_codes(feature)
+    editions = {code.edition for code in codes}.union(*(each.editions for each in users))
+    is_uniform = len(editions) == len({(code.version, code.prover) for code in codes}) == 1
+    earlier = [each for each in users[: users.index(own)] if not each.removal] if own else users
+    uses = [use for each in users if not each.removal for use in each.uses]
+    certain = (
+        (own and own.removal)
+        or (len(earlier) >= places and (is_uniform or not own))
+        or not sold.have_places(state.codes, [*uses, _use_of_place(claim)], feature)
+    )
+    if is_uniform:
+        removed = sum(bool(each.removal) for each in users) if own else 0
+        possible = len(earlier) + removed >= places
+    else:
+        possible = not _codes_with_a_place(state, claim)
+    return obstacle_if("named_users", claim.feature, certain, possible)
+
+
+def _codes_with_a_place(state, claim):
+    """Return the usable codes under which the user has or gets a place, whichever others have."""
+    feature, usable = claim.counted, sold.usable_codes(state.codes, claim)
+    codes = state.seat_codes(feature)
+    if not state.count_places(feature):
+        return usable
+    own = state.find_user(feature, claim.client.user)
+    others = [each for each in state.users_of(feature) if each is not own]
+    licensed = {code.edition for code in codes}
+    had = own.editions if own else frozenset()
+    if len(had & {code.edition for code in usable}) > 1:
+        return frozenset()
+    usable = [code for code in usable if code.edition in had] or usable
+
+    def has_room(code):
+        alike = [c for c in usable if c.edition == code.edition and c.version >= code.version]
+        rivals = sum(len(each.editions - (licensed - {code.edition})) for each in others)
+        rivals += len(had - licensed)
+        taken = sum(len(each.editions) or 1 for each in others) + len(had | {code.edition})
+        return rivals < sum(c.named_users for c in alike) and taken <= state.count_places(feature)
+
+    return frozenset(filter(has_room, usable))
+
+
+def _check_reuse(state, request, route):
+    """Say whether the manual only permits the reuse of a seat, and does not promise it."""
+    claim, codes = route.claim, state.seat_codes(route.claim.counted)
+    for old in route.replaces:
+        is_smaller = old.claim.feature == claim.feature and claim.count <= old.claim.count
+        is_sure = old.lingers or (is_smaller and claim.units <= old.claim.units)
+        yield from obstacle_if(
+            "reuse", claim.feature, False, not is_sure or has_unknown_sharers(old)
+        )
+    if seat := route.joins:
+        is_sure = (
+            not (seat.is_outdated or seat.may_have_moved or seat.timeout)
+            and not any(holder.doom for holder in seat.holders)
+            and all(code.share and claim.is_covered_by(code) for code in seat.codes)
+            and all(_may_share(code, request, seat) for code in codes if code.share)
+            and seat.codes <= _codes_with_a_place(state, claim)
+            and not (claim.prover and len({code.prover for code in codes}) > 1)
+        )
+        differs = len({claim.edition, seat.claim.edition} - {""}) > 1 and not seat.is_outdated
+        yield from obstacle_if("reuse", claim.feature, differs, not is_sure)
+
+
+def has_unknown_sharers(holding):
+    """After a failover, the new server cannot know whether more programs share a seat."""
+    claim = holding.claim
+    is_shareable = claim.is_shared or any(claim.client.group(c.share) for c in holding.codes)
+    return holding.may_have_moved and not claim.price and (is_shareable or holding.is_outdated)
+
+
+def _check_seats(state, after, route):
+    claim, counted = route.claim, route.claim.counted
+    capacity = state.capacity(counted)
+    if booking := route.booking:
+        used = sold.charge(step.claim for step in after.steps_of(booking))
+        yield from obstacle_if("booking", claim.feature, used > booking.claim.units)
+        is_over = sold.charge(after.claims_in_use(counted)) > capacity
+        yield from obstacle_if("seats", claim.feature, is_over and claim.units, is_over)
+    elif not route.joins:
+        before, taken = state.count_taken(counted), after.count_taken(counted)
+        if taken == inf:
+            yield Obstacle("cap", claim.feature)  # The group has outgrown its price table.
+        elif taken > capacity:
+            yield Obstacle("seats", claim.feature, is_certain=taken > before)
+
+
+def _check_terms(state, after, route):
+    """There must be enough seats under the codes that have the right terms."""
+    claim, counted = route.claim, route.claim.counted
+    codes = state.seat_codes(counted)
+    was, now = (
+        sold.count_unplaced(state.codes, _claims_on_codes(s, counted), counted)
+        for s in (state, after)
+    )
+    usable = _codes_with_a_place(state, claim) or sold.usable_codes(state.codes, claim)
+    if now > was and len(sold.usable_codes(state.codes, claim)) < len(codes):
+        return [Obstacle("terms", claim.feature)]
+    if route.joins:
+        return []
+    choices = [usable]
+    if (claim.prover or claim.offline_hours) and claim.units > 1:
+        choices = [
+            {c for c in usable if c.options == shown.options and sold.is_as_good(c, shown)}
+            for shown in usable
+        ]
+    has_room = any(len(some) == len(codes) or _has_room(state, route, some) for some in choices)
+    return obstacle_if("terms", claim.feature, False, not has_room)
+
+
+def _claims_on_codes(state, counted):
+    return [
+        replace(each.claim, is_shared=False, offline_hours=0) if each.is_outdated else each.claim
+        for each in state.holdings_of(counted)
+        if not each.is_booking
+    ]
+
+
+def _has_room(state, route, codes):
+    """Return whether some codes have room, even if the pool has put all it could under them."""
+    claim = route.claim
+    all_codes = frozenset(state.seat_codes(claim.counted))
+    has_overdraft = state.capacity(claim.counted) == sold.count_seats(all_codes)
+
+    def is_within(holding, some):
+        if holding.is_outdated or (claim.prover and holding.claim.prover):
+            return True
+        if holding.is_booking or _is_counted_per_code(state, holding.request, holding.claim):
+            return bool(holding.codes & some)
+        return sold.usable_codes(state.codes, holding.claim) <= some
+
+    others = [
+        h for h in state.holdings_of(claim.counted) if h not in (*route.replaces, route.booking)
+    ]
+    return all(
+        claim.units + sum(each.claim.units for each in others if is_within(each, some))
+        <= (sold.count_seats(some) if has_overdraft else sum(code.count for code in some))
+        for some in sold.subsets(all_codes)
+        if codes <= some < all_codes
+    )
+
+
+def _check_cap(after, route):
+    claim = route.claim
+    if not claim.price:
+        return []
+    held = [
+        each for each in after.holdings_of(claim.counted) if each.claim.feature == claim.feature
+    ]
+    running = [each.claim for each in held if not each.is_booking]
+    booked = [each.claim for each in held if not each.job]
+    certain = sold.exceeds_cap(after.codes, running, claim) or (
+        not route.booking and sold.exceeds_cap(after.codes, booked, claim)
+    )
+    # Seats at a price that is no longer sold count against one of its successors.
+    rivals = [
+        each.claim.count
+        for each in held
+        if each is not route.booking
+        if each.is_outdated or each.is_booking or each.claim.price.tariff == claim.price.tariff
+    ]
+    possible = sum(rivals) > sold.find_cap(after.codes, claim.price, claim.prover)
+    reserved = sum(rule.seats for rule in after.rules("reserve", claim.feature) if not rule.lend)
+    is_reserved = reserved and sum(h.claim.count for h in held) + reserved > sold.find_cap(
+        after.codes, claim.price
+    )
+    return [
+        *obstacle_if("cap", claim.feature, certain, possible),
+        *obstacle_if("reservation", claim.feature, False, is_reserved),
+    ]
+
+
+def count_usage(holdings, feature, selects):
+    """Return the seats of a feature that the selected clients hold, as the policy counts them.
+
+    The result is a range, because the charge of a leveled group is split among its members.
+    """
+    held = [h for h in holdings if not h.job or feature not in (h.job[1], h.claim.counted)]
+    own = [each.claim for each in held if any(map(selects, each.clients))]
+    as_product = sum(claim.count for claim in own if claim.price and claim.feature == feature)
+    own = [claim for claim in own if claim.counted == feature]
+    rest = [
+        h.claim for h in held if h.claim.counted == feature and not any(map(selects, h.clients))
+    ]
+    groups = {claim.level_group for claim in own} - {None}
+    fellows = [claim for claim in rest if claim.level_group in groups]
+    most = sold.charge(own + fellows)
+    least = min(most - sold.charge(fellows), sold.charge(own)) if most < inf else 0
+    return as_product + least, as_product + most
+
+
+def _check_limits(after, route):
+    claim, client = route.claim, route.claim.client
+    features = {claim.feature, claim.counted}
+    if route.booking:
+        features -= {route.booking.claim.feature, claim.counted}
+    for rule in after.rules("limit", *features, client=client):
+        scope = ("user",) if rule.each else ("host",) if rule.each_host else ()
+
+        def selects(other, rule=rule, scope=scope):
+            return rule.matches(other) and other.group(scope) == client.group(scope)
+
+        limit = rule.each or rule.each_host or rule.together
+        least, most = count_usage(after.holdings, rule.feature, selects)
+        if route.joins and any(map(selects, route.joins.clients)):
+            least = 0
+        elif route.replaces or (rule.feature != claim.feature):
+            rest = [each for each in after.holdings if each.claim is not claim]
+            before = count_usage([*rest, *route.replaces], rule.feature, selects)[0]
+            least *= least > before
+        yield from obstacle_if("limit", claim.feature, least > limit, most > limit)
+
+
+def _check_reservations(state, after, route):
+    """A grant must leave enough free seats for the unused part of other users' reservations."""
+    claim, counted = route.claim, route.claim.counted
+    if route.joins or route.booking:
+        return []
+    rules = list_reservations(state, counted)
+    if not rules:
+        return []
+    capacity = left = state.capacity(counted)
+    kept_least = kept_most = 0
+    has_own = is_within_own = False
+    for rule, units in rules:
+        seats, left = min(units, left), max(0, left - units)
+        least, most = count_usage(after.holdings, counted, rule.matches)
+        is_plain = rule.feature == counted and not rule.version
+        # A client's seats fill only one of its reservations.
+        clients = [client for each in after.holdings_of(counted) for client in each.clients]
+        overlaps = any(
+            rule.matches(c) and r.matches(c) for r, _ in rules if r is not rule for c in clients
+        )
+        is_shared = any(each.claim.is_shared for each in after.holdings_of(counted))
+        if rule.matches(claim.client):
+            has_own |= least <= units or overlaps or is_shared or not is_plain
+            is_within_own |= is_plain and most <= seats
+            kept_most += units * (overlaps or not is_plain)
+        else:
+            kept_least += max(0, seats - most) * (
+                (is_plain and len(rules) == 1)
+                or all(r.feature == counted and not r.version for r, _ in rules)
+            )
+            kept_most += units if overlaps or is_shared or not is_plain else max(0, units - least)
+    free = capacity - after.count_taken(counted)
+    takes = after.count_taken(counted) > state.count_taken(counted)
+    certain = 0 <= free < kept_least and takes and not has_own
+    possible = (free < kept_most and not is_within_own) or any(rule.version for rule, _ in rules)
+    return obstacle_if("reservation", claim.feature, certain, possible)
+
+
+def list_reservations(state, counted):
+    """Return the rules that may reserve seats of a feature, each with the most that it reserves."""
+    found = []
+    for rule in state.policy:
+        if rule.kind == "reserve" and not rule.lend and rule.applies_at(state.hour):
+            prices = [code for code in state.prices(rule.feature) if code.paid_with == counted]
+            if rule.feature == counted:
+                found.append((rule, rule.seats))
+            elif prices:
+                found.append((rule, max(code.cost(1) * rule.seats for code in prices)))
+    return found
+
+
+def check_offline_rules(state, claim, hours):
+    """Check an offline seat, which `state` includes, against the limits on offline use."""
+    codes = [*sold.usable_codes(state.codes, replace(claim, offline_hours=0))]
+    codes += [claim.price] * bool(claim.price)
+    yield from obstacle_if(
+        "offline", claim.feature, False, any(c.offline_hours < hours for c in codes)
+    )
+    offline = [each for each in state.holdings if isinstance(each.request, TakeOffline)]
+    for feature in {claim.feature, claim.counted}:
+        for rule in state.rules("offline", feature, client=claim.client)[:1]:
+            own, _ = count_usage(offline, feature, rule.matches)
+            total, _ = count_usage(offline, feature, lambda client: True)
+            is_counted = feature == claim.counted
+            allowed = state.capacity(feature) - rule.keep if rule.keep and is_counted else inf
+            is_over = own > (rule.together or inf) or own > allowed
+            certain = not rule.time_s or (is_over and claim.units)
+            possible = is_over or total > allowed or hours * 3600 > rule.time_s
+            possible |= bool(rule.keep and not is_counted)
+            yield from obstacle_if("offline", claim.feature, certain, possible)
+
+
+def check_standing(state, holding):
+    """Return what would keep a holding from being granted again, beside the rest of `state`."""
+    claim, found = replace(holding.claim, proof=None), []
+    rest = state.without([holding, *state.steps_of(holding)])
+    if not claim.price:
+        return find_obstacles(rest, holding.request, Route(claim))
+    for price in state.prices(claim.feature):
+        if holding.is_booking:  # It keeps its units, and its steps pay the current price.
+            price = claim.price if claim.price in state.codes else price
+        if price.paid_with == claim.counted and (
+            holding.is_booking or price.cost(claim.count) <= claim.units
+        ):
+            found.append(find_obstacles(rest, holding.request, Route(replace(claim, price=price))))
+    best = min(found, key=lambda each: (is_blocked(each), len(each)), default=None)
+    if best is None:
+        return [Obstacle("license", claim.feature)]
+    return best + obstacle_if("license", claim.feature, False, holding.is_outdated)

@@ -1,0 +1,367 @@
+"""Performs operations on an `InProcessPool` as its clients would, and collects what they see."""
+
+import asyncio
+from dataclasses import dataclass, field, replace
+from inspect import isawaitable
+from math import inf
+
+from msgspec import UNSET
+
+from consistency import vocabulary as v
+from consistency import wire
+from consistency.responses import require
+from licraft.offline.ticket import parse_ticket
+from licraft.schema.bookings import BookingChange
+from licraft.schema.checkouts import CheckinRequest, CheckoutsRequest, HeartbeatRequest
+from licraft.schema.named_users import NamedUserRequest
+from licraft.schema.offline import OfflineRenewal, OfflineReturn
+from licraft.schema.policies import PolicyRequest
+from licraft.schema.problems import Problem
+from licraft.schema.release_own_seats import ReleaseRequest
+from licraft.testing import InProcessPool
+
+LEASE_S = 4.0
+HEARTBEAT_S = 10
+MAX_WAITING = 4
+TIMEOUT_S = 20
+
+
+def make_pool(servers, seed):
+    return InProcessPool(
+        servers,
+        seed=seed,
+        key=wire.signing_key(v.VENDOR),
+        secret="5e" * 32,
+        lease_s=LEASE_S,
+        ttl_s=v.TTL_S,
+        tick_s=0.25,
+        expiry_grace_s=v.EXPIRY_GRACE_DAYS * 86_400,
+        wall_believed_after_s=0.0,
+    )
+
+
+@dataclass
+class Session:
+    """A client's side of one request."""
+
+    request: v.Request
+    server: str
+    status: str = "waiting"
+    task: asyncio.Task | None = None
+    response: object = None
+    checkouts: list = field(default_factory=list)
+    proofs: dict = field(default_factory=dict)
+    until_hour: float = inf
+    changed_s: float = 0.0
+    is_idle: bool = False
+
+
+TARGETS = {
+    v.LateRetry: {"checked in"},
+    v.Withdraw: {"waiting"},
+    v.MoveToFront: {"waiting"},
+    v.GiveBack: {"offline", "booked"},
+    v.Renew: {"offline", "booked"},
+    v.WriteOff: {"offline"},
+}
+"""The statuses of the sessions that an operation applies to, unless it is for running programs."""
+
+
+class Driver:
+    def __init__(self, pool):
+        self.pool, self.hour = pool, v.START_HOUR
+        self.sessions, self.events = {}, []
+        self._signed, self._codes, self._policies = {}, {}, 0
+        for name in pool.names:
+            self._trust_signers(name)
+
+    def _trust_signers(self, name):
+        self.pool.server(name).license_manager.reload(wire.trusted_keys())
+
+    def server_name(self, operation):
+        return self.pool.names[operation.at % len(self.pool.names)]
+
+    def list_sessions(self, *statuses):
+        return [each for each in self.sessions.values() if each.status in statuses]
+
+    # Choosing targets.
+
+    def resolve(self, operation):
+        """Return the operation with IDs for its targets, or None if it has nothing to apply to."""
+        if isinstance(operation, v.Request):
+            return self._resolve_request(operation)
+        if isinstance(operation, v.Failover | v.Drain) and len(self.pool.names) == 1:
+            return None
+        if not isinstance(operation, v.Followup):
+            return operation
+        sessions = self.list_sessions(*TARGETS.get(type(operation), {"running"}))
+        if isinstance(operation, v.Retry | v.LateRetry):
+            sessions = [each for each in sessions if self._may_retry(each)]
+        session = _pick(sessions, operation.target)
+        return session and replace(operation, target=session.request.id)
+
+    def _may_retry(self, session):
+        is_whole = len(session.checkouts) == len(session.request.parts)
+        return is_whole and self.pool.now() - session.changed_s < 5
+
+    def _resolve_request(self, request):
+        job = _pick(self.list_sessions("booked"), request.job)
+        running = [each for each in self.list_sessions("running") if len(each.checkouts) == 1]
+        old = _pick(running, request.instead_of)
+        waits = request.waits and len(self.list_sessions("waiting")) < MAX_WAITING
+        request = replace(request, job="", instead_of="", waits=waits)
+        if job:
+            return replace(request, job=job.request.id, client=job.request.client)
+        if old:
+            at, client = self.pool.names.index(old.checkouts[0].server), old.request.client
+            return replace(request, at=at, instead_of=old.request.id, client=client, waits=False)
+        return request
+
+    # Operations.
+
+    async def perform(self, operation):
+        """Perform an operation. Return a `Denied` if it is refused, and a renewal's `Granted`."""
+        name = self.server_name(operation)
+        if isinstance(operation, v.Request):
+            session = self.sessions[operation.id] = Session(operation, name)
+            session.task = asyncio.create_task(self._request(session))
+            await asyncio.wait([session.task], timeout=0.3 if operation.waits else TIMEOUT_S)
+            return None
+        if isinstance(operation, v.Followup):
+            call = self._follow_up(operation, name, self.sessions[operation.target])
+        else:
+            call = self._administer(operation, name)
+        result = await call
+        if isinstance(result, Problem):
+            return _read_problem(type(operation).__name__, result)
+        return result if isinstance(result, v.Granted) else None
+
+    async def _call(self, result):
+        """Return the body of a handler's response."""
+        result = await result if isawaitable(result) else result
+        for each in self.pool.running:
+            self.pool.server(each).flush_ledger()
+        return result[1] if isinstance(result, tuple) else result
+
+    async def _send(self, name, request, **more):
+        server, body = self.pool.server(name), wire.write_request(request, **more)
+        if isinstance(request, v.Checkout):
+            handle = server.checkout_all if isinstance(body, CheckoutsRequest) else server.checkout
+        else:
+            handle = server.book if isinstance(request, v.Book) else server.take_offline
+        return await self._call(handle(body))
+
+    async def _request(self, session):
+        request, old = session.request, self.sessions.get(session.request.instead_of)
+        token = old.checkouts[0].token if old else UNSET
+        response = session.response = await self._send(session.server, request, old_token=token)
+        if isinstance(response, Problem):
+            session.status = "denied"
+            self.events.append(_read_problem(request.id, response))
+            return
+        grant = wire.read_grant(request, response, self._codes)
+        self.events.append(grant)
+        session.status = {v.Book: "booked", v.TakeOffline: "offline"}.get(type(request), "running")
+        session.until_hour, session.changed_s = grant.seats[0].until, self.pool.now()
+        if session.status == "running":
+            session.checkouts = list(wire.list_checkouts(response))
+            session.proofs = {seats.feature: seats.proof for seats in grant.seats}
+        if old:
+            old.status = "ended"
+
+    async def ask_why(self, request):
+        """Return the response of `licraft why`, if that can describe the request."""
+        (feature, count), *others = request.parts.items()
+        if others or request.alternatives or request.proof or request.job or request.instead_of:
+            return None
+        name, who = self.server_name(request), request.client
+        options = f"edition={request.edition}" if request.edition else ""
+        asked = feature, count, str(request.version or ""), who.user, who.host
+        check = self.pool.server(name).check(*asked, display=who.display, options=options)
+        response = await self._call(check)
+        require(not isinstance(response, Problem), "why failed", response)
+        return response
+
+    async def _follow_up(self, operation, name, session):
+        server, request = self.pool.server(name), session.request
+        ticket = parse_ticket(session.response.ticket)[0] if session.status == "offline" else None
+        match operation:
+            case v.Checkin():
+                session.status = "checked in"
+                tokens = [each.token for each in session.checkouts]
+                return await self._call(server.checkin(CheckinRequest(tokens)))
+            case v.Abandon():
+                session.status = "ended"
+            case v.GoIdle():
+                session.is_idle = True
+            case v.Retry() | v.LateRetry():
+                return await self._send(name, replace(request, waits=False), retry=True)
+            case v.Revoke():
+                return await server.admin.changes.revoke_checkout(session.checkouts[0].id)
+            case v.Release():
+                release = ReleaseRequest(session.checkouts[0].id, request.client.user)
+                return await self._call(server.admin.self_release.release(release))
+            case v.Withdraw():
+                session.status = "ended"
+                session.task.cancel()
+            case v.MoveToFront():
+                return await server.admin.queue.move_to_front(f"client-{request.id}")
+            case v.GiveBack():
+                session.status = "ended"
+                if ticket:
+                    return await server.return_offline(ticket.id, OfflineReturn(ticket.key))
+                return await server.end_booking(request.id)
+            case v.WriteOff():
+                refusal = await server.write_off(ticket.id)
+                session.status = "offline" if isinstance(refusal, Problem) else "ended"
+                return refusal
+            case v.Renew():
+                return await self._renew(name, session, ticket, operation.hours)
+        return None
+
+    async def _renew(self, name, session, ticket, hours):
+        if ticket:
+            renewal = OfflineRenewal(ticket.key, ticket.machine, hours * 3600.0)
+            response = await self._call(self.pool.server(name).renew_offline(ticket.id, renewal))
+        else:
+            client = wire.write_request(session.request).client
+            change = BookingChange(until=wire.write_time(self.hour + hours), client=client)
+            response = await self._call(
+                self.pool.server(name).change_booking(session.request.id, change)
+            )
+        if isinstance(response, Problem):
+            return response
+        grant = wire.read_grant(session.request, response, self._codes)
+        session.response, session.until_hour = response, grant.seats[0].until
+        return grant
+
+    async def _administer(self, operation, name):
+        pool, admin = self.pool, self.pool.server(name).admin
+        match operation:
+            case v.InstallLicense():
+                pool.sequence += 1
+                text = wire.write_license(pool.sequence, map(self._sign, operation.codes))
+                return await admin.changes.install_license(text, alone=True)
+            case v.InstallPolicy():
+                self._policies += 1
+                text = wire.write_policy(self._policies, operation.rules, operation.on_one_line)
+                return await admin.changes.install_policy(PolicyRequest(text, anyway=True))
+            case v.AddUser():
+                return await admin.named_users.assign(
+                    operation.feature, NamedUserRequest(operation.user)
+                )
+            case v.RemoveUser():
+                return await admin.named_users.remove(
+                    operation.feature, NamedUserRequest(operation.user)
+                )
+            case v.Sleep():
+                for elapsed_s in range(0, operation.seconds, HEARTBEAT_S):
+                    await pool.advance(min(HEARTBEAT_S, operation.seconds - elapsed_s))
+                    await self.send_heartbeats()
+            case v.SetClockForward():
+                await self._set_clock_forward(operation.hours)
+            case v.Outage():
+                await self._interrupt(operation, name)
+        return None
+
+    def _sign(self, code):
+        if code not in self._signed:
+            pool_key = self.pool.server(self.pool.leader).state.pool_key
+            self._signed[code] = wire.sign_code(code, pool_key)
+            self._codes[self._signed[code]] = code
+        return self._signed[code]
+
+    async def _set_clock_forward(self, hours):
+        pool = self.pool
+        self.hour += hours
+        for clock in pool.clocks.values():
+            clock.set_wall(clock.wall() + hours * 3600)
+        await pool.until(lambda: pool.server(pool.leader).state.time_s > clock.wall() - 600)
+        for session in self.sessions.values():
+            if session.until_hour <= self.hour:
+                session.status = "ended"
+
+    async def _interrupt(self, outage, name):
+        pool = self.pool
+        others = [each for each in pool.names if each != name]
+        if isinstance(outage, v.Drain):
+            await pool.server(name).drain(name, on=True)
+            await pool.advance(0.5)
+        else:
+            pool.crash(name)
+        if not isinstance(outage, v.Restart):
+            for number, session in enumerate(self.list_sessions("running")):
+                if session.server == name:
+                    session.server = others[number % len(others)]
+            await self.send_heartbeats(in_outage=True)
+        if isinstance(outage, v.Drain):
+            await pool.server(name).drain(name, on=False)
+        else:
+            pool.start(name)
+            self._trust_signers(name)
+        for _ in range(6):
+            try:
+                await pool.until(pool.serving, within_s=HEARTBEAT_S)
+                break
+            except TimeoutError:
+                await self.send_heartbeats(in_outage=True)
+        await pool.advance(1.0)
+        await self.send_heartbeats(in_outage=True)
+        for session in self.sessions.values():
+            session.changed_s = -inf
+
+    # Heartbeats.
+
+    async def send_heartbeats(self, in_outage=False):
+        for session in list(self.sessions.values()):
+            if session.task.done() and not session.task.cancelled():
+                session.task.result()
+            for checkout in list(session.checkouts) if session.status == "running" else ():
+                await self._renew_checkout(session, checkout, in_outage)
+
+    async def _renew_checkout(self, session, checkout, in_outage):
+        """Follow the rules of http-clients.rst until the checkout is renewed or lost."""
+        pool, request = self.pool, session.request
+        idle = [86_400.0] if session.is_idle else UNSET
+        body = HeartbeatRequest([checkout.token], nonce=wire.make_nonce(request), idle=idle)
+        deadline_s = pool.now() + TIMEOUT_S
+        while True:
+            name = session.server
+            response = await self._call(pool.server(name).heartbeat(body))
+            require(pool.now() < deadline_s, "a heartbeat never succeeds", response)
+            if isinstance(response, Problem):
+                require(in_outage and response.status == 503, "a heartbeat failed", response)
+                session.server = pool.running[pool.running.index(name) - 1]
+            elif (result := response.results[0]).status == "confirm":
+                body.confirm = {result.id: result.down_index}
+            elif result.status != "pending":
+                break
+            elif result.server in pool.running:
+                session.server = result.server
+            await pool.advance(0.25)
+        if result.status == "lost":
+            self.events.append(v.Lost(request.id, checkout.feature, result.code))
+            session.checkouts.remove(checkout)
+            session.status = "running" if session.checkouts else "ended"
+            return
+        checkout.id, checkout.token = result.id, result.token or checkout.token
+        checkout.server = result.server or name
+        if old := session.proofs[checkout.feature]:
+            require(response.proof, "a heartbeat has no proof", request.id)
+            index = result.license_code
+            new = None if index is None else self._codes[response.proof.codes[index]]
+            if (new := wire.read_proof(request, new)) is not old:
+                self.events.append(v.Reproved(request.id, checkout.feature, new))
+                session.proofs[checkout.feature] = new
+            require(not new or result.ttl <= new.max_ttl_s, "ttl above max_ttl", result)
+
+
+def _pick(sessions, target):
+    if isinstance(target, int):
+        return sessions[target % len(sessions)] if sessions else None
+    return next((each for each in sessions if each.request.id == target), None)
+
+
+def _read_problem(id, problem):
+    require(problem.status < 500, f"{problem.status} {problem.code}", f"{id}: {problem.detail}")
+    return v.Denied(id, problem.code, problem.cause or "", problem.detail)

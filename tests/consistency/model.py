@@ -1,0 +1,348 @@
+"""The reference model: how operations, timers and responses change the state.
+
+The model does not predict the pool's responses. It is told them, and looks for a sequential history
+that explains them, as a linearizability checker does. It keeps every state that such a history can
+end in, and raises `Disagreement` when there is none.
+"""
+
+from dataclasses import replace
+from math import inf
+
+from consistency import admission, responses, sold
+from consistency import vocabulary as v
+from consistency.responses import keep_possible, require
+from consistency.state import NamedUser, State, Timer
+from consistency.vocabulary import EXPIRY_GRACE_DAYS, TTL_S, Disagreement
+
+SLACK_S = 3
+"""How much later than its nominal time a timer may take effect."""
+
+
+class Model:
+    def __init__(self):
+        self.states = [State()]
+
+    def step(self, operation, result, events, start_s, end_s):
+        """Apply an operation with its immediate `result`, and then the `events` in any order."""
+
+        def attempt(before):
+            were_blocked = responses.list_blocked(before)
+            state = apply(replace(before, now_s=start_s), operation, result, end_s)
+            return _explain(state, events, end_s, were_blocked)
+
+        self.states = keep_possible(self.states, attempt)
+
+
+def _explain(state, events, end_s, were_blocked):
+    """Return the settled states that some order of the events and the due timers leads to."""
+    settled, failures, seen = [], [], set()
+    todo = [(state, tuple(events))]
+    while todo:
+        if (node := todo.pop()) in seen:
+            continue
+        seen.add(node)
+        state, rest = node
+        timers = list(_list_timers(state, end_s))
+        todo += [(after, rest) for _, after in timers]
+        for event in rest or [None]:
+            try:
+                if event:
+                    others = tuple(each for each in rest if each is not event)
+                    todo += [
+                        (after, others) for after in _accept(state, event, end_s, were_blocked)
+                    ]
+                elif not any(is_overdue for is_overdue, _ in timers):
+                    _check_settled(state)
+                    settled.append(state)
+            except Disagreement as failure:
+                failures.append((len(rest), failure))
+    if not settled:
+        raise min(failures, key=lambda each: each[0])[1]
+    return settled
+
+
+def _check_settled(state):
+    for request in state.pending:
+        responses.check_waiting(state, request)
+    for holding in state.holdings:
+        for holder in holding.holders if holding.is_checkout else ():
+            due = [code for code, is_due in _list_losses(state, holding, holder) if is_due]
+            require(holder.timeout or not due, f"kept its seat despite {due}", holding)
+
+
+# Operations.
+
+
+def apply(state, operation, result, end_s):
+    """Return the state after an operation. `result` is a `Denied` if the pool has refused it."""
+    is_done = not isinstance(result, v.Denied)
+    held = state.held_by(getattr(operation, "target", ""))
+    match operation:
+        case v.Request():
+            return replace(state, pending=(*state.pending, operation))
+        case v.Renew():
+            return responses.accept_renewal(state, operation, result, is_done)
+        case v.AddUser():
+            return _add_user(state, operation.feature, operation.user, is_done)
+        case v.RemoveUser():
+            return _remove_user(state, operation.feature, operation.user, is_done)
+        case v.Release():
+            return _release(state, *held[0], is_done)
+        case v.WriteOff():
+            return _write_off(state, held[0][0], is_done)
+        case v.LateRetry():
+            require(not is_done, "a late retry was granted", operation)
+            return state
+    require(is_done, f"{type(operation).__name__} refused", result)
+    match operation:
+        case v.Checkin():
+            for holding, holder in held:
+                state = _leave(state, holding, holder, end_s, may_linger=True)
+        case v.GiveBack():
+            for holding, _ in held:
+                state = _end(state, holding)
+        case v.Abandon():
+            timeout = Timer(state.now_s + 25, end_s + TTL_S + SLACK_S)
+            for holding, holder in held:
+                state = _update_holders(state, holding, [holder], timeout=timeout)
+        case v.GoIdle():
+            for holding, holder in held:
+                state = _update_holders(state, holding, [holder], is_idle=True)
+        case v.Revoke():
+            state = _update_holders(state, held[0][0], held[0][0].holders, doom="removed")
+        case v.Withdraw():
+            state = state.without_request(operation.target)
+        case v.MoveToFront():
+            state = replace(state, at_front=state.at_front | {operation.target})
+        case v.InstallLicense():
+            state = _note_new_codes(state, replace(state, license=operation.codes))
+        case v.InstallPolicy():
+            state = replace(_unsettle_linger(state), policy=operation.rules)
+        case v.SetClockForward():
+            state = _note_new_codes(state, replace(state, hour=state.hour + operation.hours))
+            for holding in state.holdings:
+                if holding.until_hour <= state.hour:
+                    state = _end(state, holding)
+        case v.Outage():
+            state = _note_outage(state, operation, end_s)
+    return state
+
+
+def _update_holders(state, holding, some, **changes):
+    holders = tuple(replace(each, **changes) if each in some else each for each in holding.holders)
+    return state.swap(holding, replace(holding, holders=holders))
+
+
+def _end(state, holding):
+    """End an offline seat or a booking. Steps that are still running keep their seats."""
+    for step in state.steps_of(holding):
+        state = state.swap(step, replace(step, job=None))
+    return state.swap(holding, None)
+
+
+def _leave(state, holding, holder, end_s, may_linger=False):
+    """End one program's checkout. After the last one, the seat lingers or is free."""
+    rest = tuple(each for each in holding.holders if each is not holder)
+    if rest:
+        return state.swap(holding, replace(holding, holders=rest))
+    claim = replace(holding.claim, client=holder.request.client)
+    times_s = _list_linger_times(state, holding, claim) if may_linger and not holding.job else [0]
+    lingers = any(times_s)
+    if admission.has_unknown_sharers(holding):
+        times_s = [0, TTL_S + max(times_s)]
+    if not any(times_s):
+        return state.swap(holding, None)
+    timeout = Timer(state.now_s + min(times_s), end_s + max(times_s) + SLACK_S)
+    kept = replace(holding, claim=claim, holders=(), timeout=timeout, lingers=lingers)
+    return state.swap(holding, kept)
+
+
+def _list_linger_times(state, holding, claim):
+    """Return how long a seat would linger under each code that it may be under."""
+    codes = [claim.price] if claim.price else list(holding.codes)
+    if holding.is_outdated:
+        codes += [code for code in state.license if code.feature == claim.feature]
+    rule = state.first_rule("linger", claim)
+    times_s = [max(code.linger_s, rule.time_s if rule else 0) for code in codes]
+    return times_s + [0] * bool(holding.is_outdated or holding.request.job)
+
+
+def _note_new_codes(before, state):
+    changed = {code.feature for code in set(before.codes) ^ set(state.codes)}
+    for holding in state.holdings:
+        if changed & {holding.claim.feature, holding.claim.counted}:
+            state = state.swap(holding, replace(holding, is_outdated=True))
+    for user in state.named_users:
+        if user.feature in changed:
+            state = state.swap_user(user, replace(user, uses=frozenset()))
+    return _unsettle_linger(state) if changed else state
+
+
+def _unsettle_linger(state):
+    """A new license or policy can end the lingering of a seat."""
+    for old in state.holdings:
+        if old.lingers:
+            state = state.swap(old, replace(old, timeout=Timer(state.now_s, old.timeout.latest_s)))
+    return state
+
+
+def _note_outage(state, operation, end_s):
+    """Running programs keep their seats. Other seats may be freed early, or up to a `ttl` late."""
+    blurred = Timer(state.now_s, end_s + TTL_S + SLACK_S)
+    for old in state.holdings:
+        holders = tuple(replace(each, timeout=each.timeout and blurred) for each in old.holders)
+        new = replace(
+            old,
+            holders=holders,
+            timeout=old.timeout and blurred,
+            may_have_moved=old.may_have_moved or isinstance(operation, v.Failover),
+        )
+        state = state.swap(old, new)
+    return state
+
+
+def _release(state, holding, holder, is_done):
+    is_allowed = state.first_rule(
+        "self_release", replace(holding.claim, client=holder.request.client)
+    )
+    if is_done:
+        require(is_allowed and not holding.job, "released against the policy", holding)
+        return _update_holders(state, holding, holding.holders, doom="released")
+    codes = [*holding.codes, *state.seat_codes(holding.claim.counted)]
+    has_excuse = holding.request.job or any(
+        code.share and "user" not in code.share for code in codes
+    )
+    require(not is_allowed or has_excuse, "release refused", holding)
+    return state
+
+
+def _write_off(state, holding, is_done):
+    proof = holding.claim.proof
+    if is_done:
+        require(not (proof and proof.no_write_off), "written off against the license", holding)
+        return _end(state, holding)
+    codes = [*holding.codes, *filter(None, [proof, holding.claim.price])]
+    is_protected = holding.is_outdated or any(code.no_write_off for code in codes)
+    require(is_protected, "write-off refused", holding)
+    return state
+
+
+def _add_user(state, feature, name, is_done):
+    old, users, places = (
+        state.find_user(feature, name),
+        state.users_of(feature),
+        state.count_places(feature),
+    )
+    if is_done:
+        require(old or len(users) < places, "named too many users", name)
+        return state.swap_user(old, replace(old, removal=None) if old else NamedUser(feature, name))
+    taken = sum(len(each.editions) or 1 for each in users)
+    require(not places or (not old and taken >= places), "refused to name a user", name)
+    return state
+
+
+def _remove_user(state, feature, name, is_done):
+    old = state.find_user(feature, name)
+    require(is_done == bool(old) or not state.count_places(feature), "wrong list of users", name)
+    if not is_done or not old or old.removal:
+        return state
+    if old.first_used_hour == inf:
+        return state.swap_user(old, None)
+    removal = Timer(state.now_s + TTL_S, state.now_s + 2 * TTL_S)
+    return state.swap_user(old, replace(old, removal=removal, removed_hour=state.hour))
+
+
+# Timers.
+
+
+def _list_timers(state, now_s):
+    """For each timer that may have fired, yield whether it must have, and the state after it."""
+    for holding in state.holdings:
+        if holding.timeout and holding.timeout.earliest_s <= now_s:
+            yield holding.timeout.latest_s <= now_s, state.swap(holding, None)
+        for holder in holding.holders:
+            if holder.timeout and (holder.timeout.earliest_s <= now_s or holder.doom):
+                yield holder.timeout.latest_s <= now_s, _leave(state, holding, holder, now_s)
+    for user in state.named_users:
+        if user.removal and (user.removal.earliest_s <= now_s or user.removed_hour < state.hour):
+            codes, held = state.seat_codes(user.feature), state.holdings_of(user.feature)
+            wait_hours = max((code.reassign_hours for code in codes), default=0)
+            is_away = any(h.claim.client.user == user.user and not h.is_checkout for h in held)
+            if state.hour >= user.first_used_hour + wait_hours and not is_away:
+                is_overdue = (
+                    user.removal.latest_s <= now_s and state.hour > user.first_used_hour + 24
+                )
+                yield is_overdue, state.swap_user(user, None)
+
+
+# Events.
+
+
+def _accept(state, event, end_s, were_blocked):
+    """Return the states that an event can lead to."""
+    if isinstance(event, v.Granted | v.Denied):
+        (request,) = (each for each in state.pending if each.id == event.id)
+        if isinstance(event, v.Denied):
+            responses.check_denial(state, request, event)
+            return [state.without_request(request.id)]
+        states = responses.accept_grant(state, request, event, were_blocked)
+        return [
+            _finish_exchange(each, request, end_s, may_linger).without_request(request.id)
+            for each in states
+            for may_linger in {False, bool(request.instead_of)}
+        ]
+    held = [each for each in state.held_by(event.id) if each[0].claim.feature == event.feature]
+    require(held, "a heartbeat for seats that are not held", event)
+    holding, holder = held[0]
+    if isinstance(event, v.Reproved):
+        return [_accept_proof(state, holding, holder, event.proof)]
+    reasons = [code for code, _ in _list_losses(state, holding, holder)]
+    require(event.code in reasons, f"lost its seat with {event.code}", holding)
+    return [_leave(state, holding, holder, end_s)]
+
+
+def _finish_exchange(state, request, end_s, may_linger):
+    for holding, holder in state.held_by(request.instead_of):
+        state = _leave(state, holding, holder, end_s, may_linger)
+    return state
+
+
+def _list_losses(state, holding, holder):
+    """Yield each code with which a heartbeat may fail, and whether it must (limits.rst)."""
+    claim = replace(holding.claim, client=holder.request.client)
+    if holder.doom:
+        yield holder.doom, True
+    if holder.is_idle and state.first_rule("idle", claim):
+        yield "idle", len(holding.holders) == 1 and not holding.request.job
+    rule = state.first_rule("max_time", claim)
+    if rule and not holding.job and (state.hour - holder.since_hour) * 3600 >= rule.time_s:
+        # Under a newer rule, the program first gets a warning period.
+        yield "time_limit", rule is holder.time_limit and not holding.request.job
+    user = state.find_user(claim.counted, claim.client.user)
+    if user and user.removal:
+        yield "removed", bool(state.count_places(claim.counted))
+    today = state.hour // 24
+    for feature in {claim.feature, claim.counted}:
+        codes = [code for code in state.license if code.feature == feature]
+        codes = [code for code in codes if bool(code.paid_with) == (feature != claim.counted)]
+        last_days = [code.expires for code in codes if code.starts <= today]
+        if last_days and max(last_days) + EXPIRY_GRACE_DAYS < today:
+            yield "not_licensed", len(last_days) == len(codes)
+
+
+def _accept_proof(state, holding, holder, proof):
+    """A program moves to another code only if that has room, and keeps a code that is valid."""
+    if not proof:
+        require(holding.is_outdated, "lost its proof", holding)
+        return state
+    claim = holding.claim
+    if claim.price or proof not in state.codes:
+        return state
+    after = state.swap(holding, replace(holding, claim=replace(claim, proof=proof)))
+    proved = [each for each in after.claims_in_use(claim.counted) if each.proof is proof]
+    if claim.proof and claim.proof.terms != proof.terms:
+        excess = sold.count_unplaced(
+            state.codes, [replace(c, is_shared=False) for c in proved], claim.counted
+        )
+        require(not excess, "moved to a code without room", holding)
+    return after

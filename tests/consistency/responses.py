@@ -1,0 +1,347 @@
+"""Which responses to a request are right: grants, denials, and silence while it waits."""
+
+from dataclasses import replace
+from math import inf
+
+from consistency import admission, sold
+from consistency.admission import (
+    DENIAL_CODES,
+    Obstacle,
+    find_obstacles,
+    follow,
+    is_blocked,
+    list_routes,
+    obstacle_if,
+)
+from consistency.vocabulary import Book, Disagreement, TakeOffline
+
+FINAL_CAUSES = {"license", "named_users", "access", "offline"}
+"""A request does not wait for these obstacles to go away."""
+NOT_COMPETING = FINAL_CAUSES | {"limit", "hours", "booking", "cap"}
+"""A request with one of these obstacles does not hold up the queue."""
+LICENSE_CAUSES = {"license", "named_users", "seats", "terms", "cap"}
+
+
+def require(condition, kind, detail=""):
+    if not condition:
+        raise Disagreement(kind, detail)
+
+
+def name_causes(obstacles):
+    return ", ".join(sorted({each.cause for each in obstacles if each.is_certain}))
+
+
+def keep_possible(choices, attempt):
+    """Return the states that `attempt` gives for any choice. If all choices fail, so does this."""
+    states, failures = [], []
+    for choice in choices:
+        try:
+            states += attempt(choice)
+        except Disagreement as failure:
+            failures.append(failure)
+    if not states:
+        raise failures[0]
+    return list(dict.fromkeys(states))
+
+
+# Denials.
+
+
+def find_excuses(state, request, parts=None, in_queue=True):
+    """Return the obstacles that justify not granting a request. Without any, it must be granted."""
+    part, *rest = parts or request.parts
+    excuses, later = [], []
+    for _, route in sorted(list_routes(state, request, part), key=lambda each: each[0]):
+        obstacles = find_obstacles(state, request, route)
+        if in_queue:
+            obstacles += _check_queue(state, request, route)
+        if route.claim.prover and Obstacle("license", route.claim.feature) in obstacles:
+            # Without a code that the application trusts, the pool may try to serve it unproved.
+            unproved = replace(route, claim=replace(route.claim, prover=""))
+            obstacles += find_obstacles(state, request, unproved)
+            obstacles.append(Obstacle("terms", route.claim.feature, is_certain=False))
+        if rest:
+            after = state if is_blocked(obstacles) else follow(state, request, route)
+            later += find_excuses(after, request, rest, in_queue)
+        if not obstacles:
+            return later
+        excuses += obstacles
+    return excuses + later
+
+
+def check_denial(state, request, denial):
+    excuses = find_excuses(state, request)
+    require(excuses, f"denied with {denial.code} for no reason", denial)
+    fitting = [each for each in excuses if denial.code in DENIAL_CODES[each.cause]]
+    if denial.cause in DENIAL_CODES:
+        fitting = [each for each in fitting if each.cause == denial.cause]
+    require(fitting, f"wrong cause {denial.code}", f"{denial}, not {set(excuses)}")
+    names = {each.feature for each in fitting}
+    names |= {code.paid_with for code in state.license if code.feature in names} - {""}
+    require(any(name in denial.detail for name in names), "wrong feature", f"{denial}, not {names}")
+    if request.waits and not any(each.cause in FINAL_CAUSES for each in fitting):
+        require(_may_never_fit(state, request), "denied instead of waiting", denial)
+
+
+def _may_never_fit(state, request):
+    """Return whether a request could be denied even if nobody else held any seats."""
+    own_booking = tuple(holding for holding, _ in state.held_by(request.job))
+    return find_excuses(replace(state, holdings=own_booking), request, in_queue=False)
+
+
+def check_waiting(state, request):
+    require(request.waits, "no response", request)
+    require(find_excuses(state, request), "left waiting for no reason", request)
+
+
+# The queue (seats.rst).
+
+
+def _list_earlier(state, request, claim):
+    """Yield the requests ahead in the queue for the same seats, each with its route to them."""
+    position = state.queue_position(request, claim)
+    for other in state.pending:
+        for part in other.parts if other is not request else ():
+            for _, route in list_routes(state, other, part):
+                is_rival = (
+                    route.claim.counted == claim.counted or route.claim.feature == claim.feature
+                )
+                if is_rival and state.queue_position(other, route.claim) < position:
+                    yield other, route
+
+
+def _check_queue(state, request, route):
+    """Free seats, and room in a quota, may be set aside for an earlier request."""
+    if route.joins:
+        return
+    claim = route.claim
+    limits = set(state.rules("limit", claim.feature, claim.counted, client=claim.client))
+    for other, its in _list_earlier(state, request, claim):
+        causes = {each.cause for each in find_obstacles(state, other, its) if each.is_certain}
+        if route.booking or its.booking:
+            competes = route.booking is its.booking
+        else:
+            competes = not causes & NOT_COMPETING
+        competes |= "cap" in causes and its.claim.feature == claim.feature
+        shares_limit = any(rule.matches(other.client) for rule in limits)
+        yield from obstacle_if("queue", claim.feature, False, competes or shares_limit)
+        yield from obstacle_if("limit", claim.feature, False, shares_limit)
+
+
+def list_blocked(state):
+    """Return the waiting requests that may be waiting for anything but free seats."""
+    return {
+        request
+        for request in state.pending
+        if any(each.cause != "seats" for each in find_excuses(state, request, in_queue=False))
+    }
+
+
+def _check_turn(state, after, request, route, were_blocked):
+    """A grant must not take the seats that an earlier request is waiting for."""
+    claim = route.claim
+    overtake = state.first_rule("overtake", claim)
+    reservations = admission.list_reservations(state, claim.counted)
+    if (
+        after.count_taken(claim.counted) <= state.count_taken(claim.counted)
+        or (overtake and claim.count <= overtake.seats)
+        or any(rule.matches(claim.client) for rule, _ in reservations)
+    ):
+        return
+    for other, its in _list_earlier(state, request, claim):
+        if other in were_blocked or its.claim.counted != claim.counted:
+            continue
+        if not (excuses := find_excuses(state, other)):
+            is_harmed = is_blocked(find_excuses(after, other, in_queue=False))
+        else:
+            routes = [route for part in other.parts for route in list_routes(state, other, part)]
+            is_harmed = (
+                len(routes) == 1
+                and {each.cause for each in excuses} <= {"seats", "queue"}
+                and is_blocked(excuses)
+                and not _may_never_fit(state, other)
+            )
+        require(not is_harmed, "served out of turn", f"{request.id} before {other.id}")
+
+
+# Grants.
+
+
+def accept_grant(state, request, grant, were_blocked):
+    """Return the states that a grant can lead to."""
+    require(len(grant.seats) == len(request.parts), "granted in part", grant)
+    states = [state]
+    for part, seats in zip(request.parts, grant.seats, strict=True):
+
+        def accept(state, part=part, seats=seats):
+            return _accept_seats(state, request, part, seats, were_blocked)
+
+        states = keep_possible(states, accept)
+    return states
+
+
+def _accept_seats(state, request, part, seats, were_blocked):
+    routes = list_routes(state, request, part)
+
+    def attempt(choice):
+        rank, wanted = choice
+        route = replace(wanted, claim=_claim_as_granted(state, request, wanted.claim, seats))
+        obstacles = find_obstacles(state, request, route)
+        require(not is_blocked(obstacles), f"granted despite {name_causes(obstacles)}", request.id)
+        after = follow(state, request, route, seats)
+        _check_payment(state, after, route, seats)
+        _check_proof(state, request, wanted, seats)
+        _check_turn(state, after, request, route, were_blocked)
+        if not request.waits and len(request.parts) == 1:
+            _check_preference(state, request, route, [r for its, r in routes if its < rank])
+            _check_edition(state, request, wanted, seats)
+        if request.hours:
+            (holding,) = (h for h, _ in after.held_by(request.id) if h.claim is route.claim)
+            check_end(after, holding, request.hours)
+        return [after]
+
+    matching = [(rank, route) for rank, route in routes if _is_shown(request, route.claim, seats)]
+    require(matching, "granted at a price that is not on offer", seats)
+    return keep_possible(reversed(matching), attempt)
+
+
+def _is_shown(request, claim, seats):
+    """Return whether a response can be about this way to pay."""
+    if not (price := claim.price):
+        return seats.feature == claim.feature and not seats.paid_with
+    has_terms = (seats.version, seats.edition) == (price.version, price.edition)
+    return (
+        (seats.feature, seats.paid_with) == (claim.feature, price.paid_with)
+        and (has_terms or isinstance(request, Book))
+        and seats.proof in (None, price)
+    )
+
+
+def _claim_as_granted(state, request, claim, seats):
+    """The holder relies on the terms in the response, which may be more than it asked for."""
+    require(request.edition in ("", seats.edition), "granted another edition", seats)
+    require(request.version <= seats.version, "granted an older version", seats)
+    proof = seats.proof
+    return replace(
+        claim,
+        edition=proof.edition if proof else seats.edition,
+        prover=(proof and proof.prover) or "",
+        proof=proof,
+        offline_hours=claim.offline_hours and seats.until - state.hour,
+    )
+
+
+def _check_payment(state, after, route, seats):
+    claim = route.claim
+    if claim.level_group:
+        rest = state.without(route.replaces)
+        added = after.count_taken(claim.counted) - rest.count_taken(claim.counted)
+        require(seats.units == added or route.replaces, "wrong price", f"{seats}, not {added}")
+    elif claim.price:
+        require(seats.units == claim.units, "wrong price", f"{seats}, not {claim.units}")
+
+
+def _check_proof(state, request, route, seats):
+    claim = route.claim
+    if not seats.proof:
+        obstacles = find_obstacles(state, request, route) if request.proof else None
+        is_due = request.proof and Obstacle("license", claim.feature) not in obstacles
+        require(not is_due, "granted without a proof", request.id)
+        return
+    require(seats.proof in state.codes, "proved with an invalid code", seats)
+    if request.proof:
+        allowed_s = max(code.max_ttl_s for code in sold.usable_codes(state.codes, claim))
+        require(seats.ttl_s <= min(seats.proof.max_ttl_s, allowed_s), "ttl above max_ttl", seats)
+
+
+def _is_open(state, request, route):
+    return not find_obstacles(state, request, route) and not any(
+        _check_queue(state, request, route)
+    )
+
+
+def _check_preference(state, request, route, preferred):
+    if route.replaces or route.joins:
+        return
+    price = route.claim.price
+    for better in preferred:
+        is_same = price and better.claim.price and better.claim.price.tariff == price.tariff
+        if not is_same or better.replaces or better.booking is not route.booking:
+            require(not _is_open(state, request, better), "a better route was open", better)
+
+
+def _check_edition(state, request, route, seats):
+    """A request for any edition gets the most plentiful one that has room."""
+    claim = route.claim
+    is_plain = route == admission.Route(claim) and not (claim.price or request.hours)
+    if not is_plain or claim.edition or not seats.edition or state.count_places(claim.feature):
+        return
+
+    def size(edition):
+        return sum(
+            code.count for code in state.seat_codes(claim.feature) if code.edition == edition
+        )
+
+    for edition in {code.edition for code in state.seat_codes(claim.feature)} - {""}:
+        if size(edition) > size(seats.edition):
+            better = admission.Route(replace(claim, edition=edition))
+            require(not _is_open(state, request, better), "took a scarce edition", request.id)
+
+
+# The ends of offline seats and bookings.
+
+
+def check_end(state, holding, hours, old_end=-inf):
+    """An offline seat lasts as long as requested, but only while it fits each day's license."""
+    end, claim = holding.until_hour, holding.claim
+    latest = earliest = state.hour + hours
+    if isinstance(holding.request, TakeOffline):
+        codes = [*holding.codes, *state.seat_codes(claim.counted) * holding.is_outdated]
+        for code in codes + state.prices(claim.feature) * bool(claim.price):
+            earliest = min(earliest, state.hour + code.offline_hours, (code.expires + 1) * 24)
+        if rule := state.first_rule("offline", claim):
+            latest = min(latest, state.hour + rule.time_s // 3600)
+        if claim.proof:
+            latest = min(latest, state.hour + claim.proof.offline_hours)
+        for midnight in range((state.hour // 24 + 1) * 24, latest, 24):
+            lasting = [h for h in state.holdings if midnight < h.until_hour < inf or h is holding]
+            then = replace(state, hour=midnight, policy=(), holdings=tuple(lasting))
+            if then.codes != state.codes:
+                earliest = min(earliest, midnight)
+                users = tuple(replace(each, uses=frozenset()) for each in then.named_users)
+                unproved = replace(holding, claim=replace(claim, offline_hours=0))
+                then = replace(then, named_users=users).swap(holding, unproved)
+                if midnight >= old_end and is_blocked(admission.check_standing(then, unproved)):
+                    latest = min(latest, midnight)
+    require(end <= max(latest, old_end), "lasts too long", f"{holding} until {end}, not {latest}")
+    require(end >= min(earliest, latest), "ends too early", f"{holding} at {end}, not {earliest}")
+
+
+def accept_renewal(state, renewal, response, is_granted):
+    """A renewal is judged like a new request, beside the holdings that outlast the old end."""
+    holdings = [holding for holding, _ in state.held_by(renewal.target)]
+    if not is_granted:
+        excuses = [
+            each for holding in holdings for each in admission.check_standing(state, holding)
+        ]
+        require(excuses or not holdings, "renewal denied for no reason", response)
+        return state
+    require(holdings, "renewed after its end", response)
+    for old, seats in zip(holdings, response.seats, strict=True):
+        prover = (seats.proof and seats.proof.prover) or ""
+        claim = replace(
+            old.claim,
+            proof=seats.proof,
+            prover=prover,
+            offline_hours=min(1, old.claim.offline_hours),
+        )
+        new = replace(old, claim=claim, until_hour=max(seats.until, state.hour + 1))
+        state = state.swap(old, new)
+        if seats.until > old.until_hour:
+            lasting = tuple(each for each in state.holdings if each.until_hour > old.until_hour)
+            obstacles = admission.check_standing(replace(state, holdings=lasting), new)
+            causes = LICENSE_CAUSES | (set() if old.is_booking else {"limit", "offline"})
+            obstacles = [each for each in obstacles if each.cause in causes]
+            require(not is_blocked(obstacles), f"renewed despite {name_causes(obstacles)}", new)
+        check_end(state, new, renewal.hours, old.until_hour)
+    return state

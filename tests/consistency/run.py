@@ -1,0 +1,223 @@
+"""Plays a configuration on a pool and on the model, and shrinks one on which they disagree."""
+
+import logging
+from dataclasses import MISSING, dataclass, fields, replace
+from itertools import count
+
+from consistency import vocabulary as v
+from consistency.driver import Driver, make_pool
+from consistency.model import Model
+from consistency.responses import require
+from consistency.vocabulary import Disagreement
+from licraft.testing import run_virtual
+
+MOMENT_S = 0.3
+SETTLE_S = 1.5
+"""Servers learn of each other's seats and queues "within about a second"."""
+PATIENCE_S = 4.0
+"""How much longer the pool gets for something that the model expects it to do by itself."""
+
+
+@dataclass
+class Step:
+    operation: v.Operation
+    observed: list
+
+
+class Run(logging.Handler):
+    """One configuration. As a log handler, it collects the exceptions that the servers survive."""
+
+    def __init__(self, configuration):
+        super().__init__(logging.ERROR)
+        self.configuration, self.model = configuration, Model()
+        self.steps, self._exceptions = [], []
+
+    def emit(self, record):
+        if record.exc_info:
+            self._exceptions.append(record.exc_info[1])
+
+    def play(self):
+        logging.root.addHandler(self)
+        try:
+            run_virtual(self._play())
+        except Exception as failure:
+            failure.add_note(self.describe())
+            raise
+        finally:
+            logging.root.removeHandler(self)
+        return self
+
+    async def _play(self):
+        async with make_pool(self.configuration.servers, self.configuration.seed) as self.pool:
+            self.driver = Driver(self.pool)
+            for operation in self.configuration.operations:
+                await self._perform(operation)
+            if self.configuration.ends_empty:
+                await self._check_out_everything()
+
+    async def _perform(self, operation):
+        driver, pool = self.driver, self.pool
+        if not (operation := driver.resolve(operation)):
+            return
+        if isinstance(operation, v.Outage):
+            await self._end_sessions(v.Withdraw, "waiting")
+        self.steps.append(step := Step(operation, driver.events))
+        start_s, start_index = pool.now(), pool.log.index
+        why = await self._ask_why(operation)
+        result = await driver.perform(operation)
+        is_local = isinstance(operation, v.Request | v.Followup)
+        try:
+            await self._settle(MOMENT_S if is_local else SETTLE_S)
+            try:
+                self.model.step(operation, result, driver.events, start_s, pool.now())
+            except Disagreement:
+                await self._settle(PATIENCE_S)
+                self.model.step(operation, result, driver.events, start_s, pool.now())
+        finally:
+            step.observed, driver.events = [result] * bool(result) + driver.events, []
+        if why and len(step.observed) == 1:
+            is_granted = isinstance(step.observed[0], v.Granted)
+            require(why.granted == is_granted, f"why says {why.granted}", why.detail)
+        if not step.observed and isinstance(operation, v.Request | v.Sleep):
+            # Each server renews its lease about once a second, and a new request may move seats.
+            entries = pool.log.index - start_index
+            allowed = len(pool.names) * (pool.now() - start_s) + 20
+            require(entries <= allowed, "waiting fills the log", f"{entries} entries")
+
+    async def _ask_why(self, operation):
+        """`why` must predict a checkout, unless a timer may fire between the two."""
+        if not isinstance(operation, v.Checkout) or operation.waits:
+            return None
+        is_due = any(each.earliest_s < self.pool.now() + 1 for each in self._list_timers())
+        return None if is_due else await self.driver.ask_why(operation)
+
+    def _list_timers(self):
+        holdings = [each for state in self.model.states for each in state.holdings]
+        return [each.timeout for h in holdings for each in (h, *h.holders) if each.timeout]
+
+    async def _settle(self, seconds):
+        """Let time pass and send heartbeats, until nothing more happens."""
+        while True:
+            is_waiting = self.driver.list_sessions("waiting")
+            seen = len(self.driver.events)
+            await self.pool.advance(max(seconds, SETTLE_S) if is_waiting else seconds)
+            await self.driver.send_heartbeats()
+            if self._exceptions:
+                raise self._exceptions[0]
+            if len(self.driver.events) == seen:
+                return
+            seconds = MOMENT_S
+
+    async def _end_sessions(self, kind, *statuses):
+        while sessions := self.driver.list_sessions(*statuses):
+            await self._perform(kind(sessions[-1].request.at, sessions[-1].request.id))
+
+    async def _check_out_everything(self):
+        """When everyone has left, no seat may be missing."""
+        await self._end_sessions(v.Withdraw, "waiting")
+        await self._end_sessions(v.Checkin, "running")
+        await self._end_sessions(v.GiveBack, "offline", "booked")
+        if timers := self._list_timers():
+            end_s = max(timer.latest_s for timer in timers)
+            await self._perform(v.Sleep(0, int(end_s - self.pool.now())))
+        state, numbers = self.model.states[0], count(1)
+        wishes = [(code.feature, code.count, code.version, code.edition) for code in state.codes]
+        wishes += [(feature, state.capacity(feature), 0, "") for feature in ("cad", "sim")]
+        for feature, seats, version, edition in dict.fromkeys(wishes):
+            if 0 < seats < 100:
+                number, users = next(numbers), state.users_of(feature)
+                client = v.Client(users[0].user if users else "ann", "ws1")
+                terms = {"version": version if version < 100 else 0, "edition": edition}
+                await self._perform(
+                    v.Checkout(number % 3, f"z{number}", client, {feature: seats}, **terms)
+                )
+                await self._end_sessions(v.Revoke, "running")
+
+    def describe(self):
+        lines = [f"servers: {self.configuration.servers}"]
+        for step in self.steps:
+            operation = step.operation
+            if isinstance(operation, v.InstallLicense):
+                lines += ["InstallLicense", *(f"    {code}" for code in operation.codes)]
+            else:
+                lines.append(str(operation))
+            lines += [f"    -> {each}" for each in step.observed]
+        lines += [f"model: {state}" for state in self.model.states[:2]]
+        seed = self.configuration.seed
+        return "\n".join([*lines, f"replay: python -m tests.consistency --seeds {seed}"])
+
+
+@dataclass
+class Failure:
+    run: Run
+    error: Exception
+
+    @property
+    def kind(self):
+        return getattr(self.error, "kind", None) or repr(self.error)[:60]
+
+
+def find_failure(configuration):
+    run = Run(configuration)
+    try:
+        run.play()
+    except Exception as error:  # noqa: BLE001
+        return Failure(run, error)
+    return None
+
+
+def shrink(failure):
+    """Return a failure of the same kind with fewer servers, operations, codes, rules and terms."""
+
+    def performed():
+        return tuple(step.operation for step in failure.run.steps)
+
+    def attempt(operations, **changes):
+        nonlocal failure
+        smaller = replace(
+            failure.run.configuration, operations=operations, ends_empty=False, **changes
+        )
+        found = find_failure(smaller)
+        if is_same := found and found.kind == failure.kind:
+            failure = found
+        return is_same
+
+    attempt(performed(), servers=1)
+    for size in (8, 3, 1, 1):
+        for end in range(len(performed()) - 1, 1, -size):
+            attempt(performed()[: max(1, end - size)] + performed()[end:])
+    position = 0
+    while position < len(candidates := list(_simplify(performed()))):
+        position += not attempt(candidates[position])
+    return failure
+
+
+def _simplify(operations):
+    """Yield the operations without one code or rule, or with one field at its default."""
+
+    def exchange(old, *new):
+        def within(items):
+            return tuple(each for item in items for each in (new if item is old else [item]))
+
+        return tuple(
+            replace(each, **{name: within(getattr(each, name))})
+            if (name := _LISTS.get(type(each)))
+            else each
+            for each in within(operations)
+        )
+
+    lists = [getattr(each, _LISTS[type(each)]) for each in operations if type(each) in _LISTS]
+    items = list(dict.fromkeys(item for each in lists for item in each))
+    yield from map(exchange, items)
+    for item in (*items, *operations):
+        for field in fields(item) if isinstance(item, v.Code | v.Request) else ():
+            is_optional = field.default is not MISSING and field.name not in (
+                "hours",
+                "price",
+                "paid_with",
+            )
+            if is_optional and getattr(item, field.name) != field.default:
+                yield exchange(item, replace(item, **{field.name: field.default}))
+
+
+_LISTS = {v.InstallLicense: "codes", v.InstallPolicy: "rules"}

@@ -1,0 +1,207 @@
+"""The state of the model: one license, one policy, one list of holdings and one queue.
+
+There are no servers. States are immutable, because the model keeps several of them when the
+responses so far do not tell which of several permitted choices the pool has made.
+"""
+
+from dataclasses import replace
+from functools import cached_property
+from math import inf
+
+from consistency import sold
+from consistency.sold import Claim
+from consistency.vocabulary import (
+    START_HOUR,
+    Book,
+    Checkout,
+    Code,
+    Request,
+    Rule,
+    Terse,
+    value,
+)
+
+DEFAULT_PRIORITY = 100
+
+
+@value
+class Timer(Terse):
+    """Something may happen from `earliest_s` on, and must have happened by `latest_s`."""
+
+    earliest_s: float
+    latest_s: float
+
+
+@value
+class Holder(Terse):
+    """A granted request. `doom` is the code with which its next heartbeat must fail."""
+
+    request: Request
+    since_hour: int
+    time_limit: Rule | None
+    is_idle: bool = False
+    doom: str = ""
+    timeout: Timer | None = None
+
+
+@value
+class Holding(Terse):
+    """Seats that are taken. A shared seat has several holders, and a lingering seat has none."""
+
+    claim: Claim
+    request: Request
+    holders: tuple[Holder, ...]
+    codes: frozenset[Code]
+    """The codes that the pool may have chosen for it."""
+    until_hour: float = inf
+    job: tuple[str, str] | None = None
+    """The ID and the feature of the booking that it draws from, as long as that lasts."""
+    timeout: Timer | None = None
+    lingers: bool = False
+    is_outdated: bool = False
+    """Whether the feature's valid codes have changed since the grant."""
+    may_have_moved: bool = False
+    """Whether it has been through a failover."""
+
+    @property
+    def is_booking(self):
+        return isinstance(self.request, Book)
+
+    @property
+    def is_checkout(self):
+        return isinstance(self.request, Checkout)
+
+    @property
+    def clients(self):
+        return [holder.request.client for holder in self.holders] or [self.claim.client]
+
+    def __repr__(self):
+        who = "+".join(holder.request.id for holder in self.holders) or f"({self.request.id})"
+        price = f" at {self.claim.price.id}" if self.claim.price else ""
+        return f"{who}: {self.claim.count} {self.claim.feature}{price}"
+
+
+@value
+class NamedUser(Terse):
+    """An entry in a feature's list. `uses` are the user's claims since its codes last changed."""
+
+    feature: str
+    user: str
+    first_used_hour: float = inf
+    uses: frozenset[Claim] = frozenset()
+    editions: frozenset[str] = frozenset()
+    """The editions of which the user may have a place."""
+    removal: Timer | None = None
+    removed_hour: float = inf
+
+
+@value
+class State:
+    hour: int = START_HOUR
+    now_s: float = 0.0
+    license: tuple[Code, ...] = ()
+    policy: tuple[Rule, ...] = ()
+    holdings: tuple[Holding, ...] = ()
+    named_users: tuple[NamedUser, ...] = ()
+    pending: tuple[Request, ...] = ()
+    """The requests without a response, oldest first."""
+    at_front: frozenset[str] = frozenset()
+
+    def __repr__(self):
+        users = [f"{each.user} of {each.feature}" for each in self.named_users]
+        pending = [request.id for request in self.pending]
+        return f"hour {self.hour}, held {list(self.holdings)}, named {users}, pending {pending}"
+
+    # The license.
+
+    @cached_property
+    def codes(self):
+        return sold.valid_codes(self.license, self.hour // 24)
+
+    def seat_codes(self, feature):
+        return sold.seat_codes(self.codes, feature)
+
+    def prices(self, feature):
+        """Return the price codes of a product, in the order in which they are tried."""
+        codes = [code for code in self.codes if code.feature == feature and code.paid_with]
+        return sorted(codes, key=lambda code: (code.order, code.version))
+
+    def capacity(self, feature):
+        codes = self.seat_codes(feature)
+        allowed = [rule.seats for rule in self.rules("overdraft", feature)][:1]
+        overdraft = min([sum(code.overdraft for code in codes), *allowed])
+        return sum(code.count for code in codes) + overdraft
+
+    def users_of(self, feature):
+        return [each for each in self.named_users if each.feature == feature]
+
+    def find_user(self, feature, user):
+        return next((each for each in self.users_of(feature) if each.user == user), None)
+
+    def count_places(self, feature):
+        return sum(code.named_users for code in self.seat_codes(feature))
+
+    # The policy.
+
+    def rules(self, kinds, *features, client=None):
+        """Return the rules of the space-separated kinds that apply now."""
+        return [
+            rule
+            for rule in self.policy
+            if rule.feature in features and rule.kind in kinds.split()
+            if rule.applies_at(self.hour) and (client is None or rule.matches(client))
+        ]
+
+    def first_rule(self, kind, claim):
+        """Return the rule that applies to a claim. A product's rules come before the units'."""
+        for feature in (claim.feature, claim.counted):
+            for rule in self.rules(kind, feature, client=claim.client):
+                return rule
+        return None
+
+    def queue_position(self, request, claim):
+        """Return a key that sorts requests in the order of the queue."""
+        rule = self.first_rule("priority", claim)
+        priority = rule.place if rule else DEFAULT_PRIORITY
+        reserved = self.rules("reserve", claim.feature, claim.counted, client=claim.client)
+        if any(rule.lend for rule in reserved):
+            priority = 1
+        return 0 if request.id in self.at_front else priority, self.pending.index(request)
+
+    # Holdings.
+
+    def holdings_of(self, counted):
+        return [each for each in self.holdings if each.claim.counted == counted]
+
+    def held_by(self, id):
+        """Return each holding of a request, with the request's entry in it."""
+        return [(each, h) for each in self.holdings for h in each.holders if h.request.id == id]
+
+    def steps_of(self, booking):
+        key = booking.request.id, booking.claim.feature
+        return [each for each in self.holdings if each.job == key]
+
+    def count_taken(self, counted):
+        """Return the seats that are not free. Those of job steps are part of their bookings."""
+        return sold.charge(each.claim for each in self.holdings_of(counted) if not each.job)
+
+    def claims_in_use(self, counted):
+        """Return the claims on a feature, without the idle seats of bookings."""
+        return [each.claim for each in self.holdings_of(counted) if not each.is_booking]
+
+    def swap(self, old, new):
+        """Return the state with one holding in place of another. Either may be None."""
+        holdings = [each for each in self.holdings if each is not old] + [new] * bool(new)
+        holdings.sort(key=lambda each: (each.request.id, each.claim.feature))
+        return replace(self, holdings=tuple(holdings))
+
+    def without(self, holdings):
+        kept = tuple(each for each in self.holdings if each not in holdings)
+        return replace(self, holdings=kept) if holdings else self
+
+    def swap_user(self, old, new):
+        users = [new if each is old else each for each in self.named_users] + [new] * (not old)
+        return replace(self, named_users=tuple(filter(None, users)))
+
+    def without_request(self, id):
+        return replace(self, pending=tuple(each for each in self.pending if each.id != id))
