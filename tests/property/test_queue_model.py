@@ -305,7 +305,7 @@ def _only_published_offers(self, attempt, plan):
 
 
 async def _always_first(self, attempt, group):
-    return True
+    return None
 
 
 def _without_groups(*, of_sharing):

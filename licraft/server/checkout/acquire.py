@@ -1,7 +1,9 @@
 """The slow path of a checkout: acquiring seats and quota claims for all features, or for none.
 
-A waiting request holds neither seats nor quota claims. `SeatAcquirer.acquire_all` starts a new pass
-after every wait and before every denial, so each decision is based on the current state.
+`SeatAcquirer.acquire_all` runs passes until one ends in `Granted` or `Denied`. A pass plans each
+part, waits for what is missing, commits what other servers must know, and grants. If the state
+changes meanwhile, it ends in `Retry` and gives back what it has obtained. A waiting request
+therefore holds neither seats nor quota claims, and each decision is based on the current state.
 """
 
 from __future__ import annotations
@@ -21,10 +23,14 @@ from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.acquire_request import (
+    RETRY,
     AcquireAttempt,
     AcquiredCheckout,
     AcquireRequest,
-    DeniedRequest,
+    Denied,
+    Granted,
+    Retry,
+    Setback,
 )
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.denial_helpers import build_feature_denial
@@ -49,16 +55,11 @@ from licraft.server.seats.waiters import WaitCondition, Waiter
 
 _RETRY_DELAY_S = 0.05
 _JOIN_TIMEOUT_S = 0.25
+_RELEASE_TIMEOUT_S = 0.5
 _RECOUNT_TIMEOUT_S = 4.0
 """How long to wait for all servers to count their existing checkouts toward the quotas."""
-_CAPACITY_DENIALS = (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
 _NO_SEATS_WAIT_REASONS = (WaitReason.SEATS, WaitReason.BOOKING, WaitReason.VERSION)
 """The wait reasons for which a timeout is reported as `no_seats`."""
-
-_PassResult = list[AcquiredCheckout] | DeniedRequest | None
-"""The checkouts for all parts of a request, the part that was denied, or None to start a new
-pass.
-"""
 
 
 class SeatAcquirer:
@@ -121,50 +122,29 @@ class SeatAcquirer:
             publisher.tick(self._grants.incarnation)
         self._demand.tick()
 
-    async def acquire_all(
-        self, acquire_request: AcquireRequest
-    ) -> list[AcquiredCheckout] | DeniedRequest:
-        """Acquire seats of every requested feature, or return the request that was denied."""
+    async def acquire_all(self, acquire_request: AcquireRequest) -> Granted | Denied:
+        """Acquire seats of every requested feature, or of none."""
         attempt = self._start_attempt(acquire_request)
-        waiter, done = attempt.waiter, None
-        key = waiter.id, acquire_request.client.id
-        if not acquire_request.is_failover:
-            self._running[key] = attempt
-        if self._demand.is_enabled:
-            self._demand.attempts[attempt] = None
+        result: Granted | Setback = RETRY
         try:
-            while done is None:
-                done = await self._try_acquire_with_rollback(attempt)
-                if attempt.withdrawal is not None and not isinstance(done, list):
-                    done = _superseded(attempt)
-                elif isinstance(done, tuple) and self._demand.hold_for_other_pools(attempt, *done):
-                    done = None
-                elif (
-                    isinstance(done, tuple)
-                    and done[1].code in _CAPACITY_DENIALS
-                    and not attempt.is_final_check
-                ):
-                    attempt.is_final_check = not await self._have_groups_changed(attempt, done[0])
-                    done = None
+            while isinstance(result, Retry):
+                result = await self._run_pass_with_rollback(attempt)
+                if attempt.withdrawal is not None and not isinstance(result, Granted):
+                    result = _superseded(attempt)
+                elif isinstance(result, Denied):
+                    result = await self._reconsider_denial(attempt, result)
         finally:
-            self._demand.attempts.pop(attempt, None)
-            if self._running.get(key) is attempt:
-                del self._running[key]
-            if attempt.withdrawal is not None:
-                attempt.withdrawal.set()
-            if isinstance(done, tuple) and attempt.withdrawal is None:
-                self._waiting.dequeue_or_hold_position(waiter)
-            else:
-                self._waiting.dequeue(waiter)
-            if waiter.condition.feature:
-                self._grants.serve_queue(self._grants.queue(waiter.condition.feature))
-        if (
-            isinstance(done, tuple)
-            and done[1].code == DenialCode.NO_SEATS
-            and acquire_request.is_counted
-        ):
-            self._grants.queue(done[0].feature).denied += 1
-        return done
+            self._end_attempt(attempt, result)
+        return result
+
+    async def _reconsider_denial(self, attempt: AcquireAttempt, denied: Denied) -> Setback:
+        """Give a request another pass if other pools may help, or if the cause may have passed."""
+        if self._demand.hold_for_other_pools(attempt, denied.request, denied.problem):
+            return RETRY
+        if attempt.is_final_check or not denied.is_for_capacity:
+            return denied
+        attempt.is_final_check = not await self._have_groups_changed(attempt, denied.request)
+        return RETRY
 
     async def _have_groups_changed(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
         """Before a denial, wait for changes to groups that are under way on other servers.
@@ -172,10 +152,7 @@ class SeatAcquirer:
         The search for seats does not reveal those. Return whether units have become free, or the
         request's own group has paid for some.
         """
-        state, member = (
-            self._context.state,
-            request.member,
-        )
+        state, member = self._context.state, request.member
         seats = state.table.features.get(request.feature)
         if seats is None or attempt.has_caught_up or attempt.timeouts.resumes:
             return False
@@ -234,89 +211,136 @@ class SeatAcquirer:
             max(waited, default=0.0),
             acquire_request.since,
         )
-        return AcquireAttempt(acquire_request, waiter, self._grants, now)
+        attempt = AcquireAttempt(acquire_request, waiter, self._grants, now)
+        if not acquire_request.is_failover:
+            self._running[waiter.id, acquire_request.client.id] = attempt
+        if self._demand.is_enabled:
+            self._demand.attempts[attempt] = None
+        return attempt
 
-    async def _try_acquire_with_rollback(self, attempt: AcquireAttempt) -> _PassResult:
+    def _end_attempt(self, attempt: AcquireAttempt, result: Granted | Setback) -> None:
+        """Take a request out of the queue, and let the next one proceed."""
+        waiter, acquire_request = attempt.waiter, attempt.acquire_request
+        self._demand.attempts.pop(attempt, None)
+        key = waiter.id, acquire_request.client.id
+        if self._running.get(key) is attempt:
+            del self._running[key]
+        if attempt.withdrawal is not None:
+            attempt.withdrawal.set()
+        if isinstance(result, Denied) and attempt.withdrawal is None:
+            self._waiting.dequeue_or_hold_position(waiter)
+            if result.problem.code == DenialCode.NO_SEATS and acquire_request.is_counted:
+                self._grants.queue(result.request.feature).denied += 1
+        else:
+            self._waiting.dequeue(waiter)
+        if waiter.condition.feature:
+            self._grants.serve_queue(self._grants.queue(waiter.condition.feature))
+
+    # -- one pass ---------------------------------------------------------------------------
+
+    async def _run_pass_with_rollback(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Try once to acquire a request's seats, and release what it obtained if it fails."""
-        done = None
+        done: Granted | Setback = RETRY
         try:
-            done = await self._run_acquisition_pass(attempt)
+            done = await self._run_pass(attempt)
         finally:
             attempt.release_set_aside_seats()
             self._claimer.unpin_claims(attempt.pinned_claim_ids)
             for group in attempt.offered_groups:
                 self._modes.offers.stop_expecting_seat(group)
-            if not isinstance(done, list):
+            if not isinstance(done, Granted):
                 self.remote.release_shares(
                     [got.checkout.token for got in attempt.remote_shares.values()]
                 )
                 for id in attempt.booked_ids.values():
                     self._undelivered.abandon(id)
+        if attempt.claimed_ids and not isinstance(done, Granted):
+            await self._wait_for_release(attempt.claimed_ids)
         attempt.pinned_claim_ids, attempt.remote_shares = [], {}
         attempt.claimed_ids, attempt.booked_ids, attempt.offered_groups = set(), {}, set()
         return done
 
-    async def _run_acquisition_pass(self, attempt: AcquireAttempt) -> _PassResult:
+    async def _wait_for_release(self, ids: set[str]) -> None:
+        """Wait until the claims of a failed pass have ended, or the next pass would count them."""
+
+        def is_released() -> bool:
+            held, ledger = self._context.state.rights.held, self._grants.ledger
+            return all(id not in held or ledger.get(id) is not None for id in ids)
+
+        await self._context.wait_until(is_released, _RELEASE_TIMEOUT_S)
+
+    async def _run_pass(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Try once to acquire all seats of a request, or wait for whatever is missing."""
         await self._rules.wait_until_loaded()
         attempt.ldap_generation = self._rules.ldap_generation
+        if attempt.is_final_check and (setback := await self._try_offers_first(attempt)):
+            return setback
         plans = self.evaluator.plan_all(attempt)
-        is_over = self._context.now() >= attempt.timeouts.deadline_s
-        if isinstance(plans, tuple):
-            condition = None if is_over else self.evaluator.evaluate(attempt)
-            return plans if condition is None else await self._wait_then_grant(attempt, condition)
-        if not attempt.has_recalled_shares and (keys := self._find_blocking_shares(attempt, plans)):
-            if is_over and not attempt.timeouts.resumes:
-                attempt.has_recalled_shares = True
-                self._waiting.pause_waiting(attempt.waiter)
-                await self._claimer.shares.recall(keys)
-                return None
-            self._claimer.shares.start_recall(keys)  # It waits in the queue, to keep its position.
-        for request, plan in plans if is_over else ():
-            if (done := await self._check_quotas_at_deadline(attempt, request, plan)) is not True:
-                return (request, done) if isinstance(done, Problem) else None
-        needed, condition = (
-            list_needed_seats(plans),
-            self.evaluator.wait_condition(attempt, plans),
-        )
-        is_short = any(
-            self.evaluator.is_short_of_seats(attempt.waiter, request) for request in needed
-        )
-        if condition is not None and (condition.blocker is not None or is_short):
+        may_wait = self._context.now() < attempt.timeouts.deadline_s
+        if isinstance(plans, Denied):
+            opening = self.evaluator.evaluate(attempt) if may_wait else None
+            return plans if opening is None else await self._wait_then_grant(attempt, opening)
+        if setback := await self._check_quotas(attempt, plans, may_wait=may_wait):
+            return setback
+        needed, condition = list_needed_seats(plans), self.evaluator.wait_condition(attempt, plans)
+        if condition and (condition.blocker is not None or self._is_short(attempt, needed)):
             return await self._wait_then_grant(attempt, condition)
         if needed or not attempt.is_final_check:
             self._waiting.pause_waiting(attempt.waiter)
         attempt.set_aside(needed)
         return await self._commit_prerequisites_then_grant(attempt, plans)
 
+    def _is_short(self, attempt: AcquireAttempt, needed: Sequence[SeatRequest]) -> bool:
+        return any(self.evaluator.is_short_of_seats(attempt.waiter, each) for each in needed)
+
+    async def _try_offers_first(self, attempt: AcquireAttempt) -> Setback | None:
+        """Find out which of several parts can reuse a seat, so that the right one is denied."""
+        if len(attempt.acquire_request.parts) == 1:
+            return None
+        plans = self.evaluator.plan_all(attempt)
+        if isinstance(plans, Denied):
+            return None
+        for request, plan in plans:
+            if plan.kind is GrantKind.TRY_OFFERS and (
+                setback := await self.remote.try_offers(attempt, request, plan.offers)
+            ):
+                return setback
+        return None
+
     async def _wait_then_grant(
         self, attempt: AcquireAttempt, condition: WaitCondition
-    ) -> _PassResult:
-        if (denial := await self._wait_in_queue(attempt, condition)) is not None:
-            has_moved = attempt.has_waited and not attempt.is_final_check
-            feature = attempt.waiter.condition.feature if has_moved else condition.feature
-            request = self._find_part_to_deny(attempt, feature)
-            return request, self._admission.build_denial(denial, request)
+    ) -> Granted | Setback:
+        """Wait in the queue until the request's seats are set aside, and then grant them."""
+        if attempt.withdrawal is not None:
+            return RETRY
+        if self._is_waiting_futile(attempt, condition):
+            return self._deny_part(attempt, condition.feature, DenialCode.NO_SEATS)
+        if not self._waiting.enqueue(attempt.waiter, condition, attempt.timeouts):
+            return self._deny_part(attempt, condition.feature, DenialCode.OVERLOADED)
+        code = await self._start_waiting(attempt)
+        if code and code is not DenialCode.NO_QUORUM:  # For that, the next pass finds the cause.
+            return self._deny_part(attempt, attempt.waiter.condition.feature, code)
         plans = self.evaluator.plan_all(attempt)
-        if (
-            isinstance(plans, tuple)
-            or not list_needed_seats(plans)
-            or not all(map(attempt.has_seats_for, list_needed_seats(plans)))
-        ):
-            return None
+        if isinstance(plans, Denied):
+            return RETRY
+        needed = list_needed_seats(plans)
+        if not (needed and all(map(attempt.has_seats_for, needed))):
+            return RETRY
         return await self._commit_prerequisites_then_grant(attempt, plans)
 
-    def _find_part_to_deny(self, attempt: AcquireAttempt, feature: str) -> SeatRequest:
-        """Return the request for all the seats of `feature` that an attempt has waited for."""
+    def _deny_part(self, attempt: AcquireAttempt, feature: str, code: DenialCode) -> Denied:
+        """Build the denial for all the seats of `feature` that a request has waited for."""
+        attempt.exhausted_feature = feature
         parts = list(attempt.acquire_request.parts)
         if any(part.booking or part.product is not None for part in parts):
             plans = self.evaluator.plan_all(attempt)
-            parts = ([] if isinstance(plans, tuple) else list_needed_seats(plans)) + parts
-        return next((part for part in parts if part.feature == feature), parts[0])
+            parts = ([] if isinstance(plans, Denied) else list_needed_seats(plans)) + parts
+        request = next((part for part in parts if part.feature == feature), parts[0])
+        return Denied(request, self._admission.build_denial(code, request))
 
     async def _commit_prerequisites_then_grant(
         self, attempt: AcquireAttempt, plans: GrantPlans
-    ) -> _PassResult:
+    ) -> Granted | Setback:
         race = attempt.acquire_request.race
         if race is None:
             return await self._commit_all_then_grant(attempt, plans)
@@ -324,71 +348,65 @@ class SeatAcquirer:
             if race.is_decided:
                 return _superseded(attempt)
             done = await self._commit_all_then_grant(attempt, plans)
-            race.is_decided = race.is_decided or isinstance(done, list)
+            race.is_decided = race.is_decided or isinstance(done, Granted)
             return done
 
     async def _commit_all_then_grant(
         self, attempt: AcquireAttempt, plans: GrantPlans
-    ) -> _PassResult:
+    ) -> Granted | Setback:
         # Join remote shared seats last, because undoing that takes another RPC.
         for request, plan in sorted(plans, key=lambda each: each[1].kind is GrantKind.TRY_OFFERS):
-            if (done := await self._commit_prerequisites(attempt, request, plan)) is not True:
-                return (request, done) if isinstance(done, Problem) else None
+            if setback := await self._commit_prerequisites(attempt, request, plan):
+                return setback
         # Named users come last, so that a request that is denied takes no place.
         for request, plan in plans:
             if plan.new_user:
                 use = RecordFirstUse(request.feature, plan.new_user)
                 effect = await self._claimer.await_effect(self._context.proposer.submit(use))
                 if effect is not CommandEffect.DONE:
-                    return (request, effect) if isinstance(effect, Problem) else None
+                    return Denied(request, effect) if isinstance(effect, Problem) else RETRY
         return self._grant_all_features(attempt)
 
     # -- waiting ----------------------------------------------------------------------------
 
-    async def _wait_in_queue(
-        self, attempt: AcquireAttempt, condition: WaitCondition
-    ) -> DenialCode | None:
-        """Wait in the queue, and return a denial code, or None if the request may proceed.
-
-        If the request may proceed, unused seats may already be held for it, so that no other
-        request can take them.
-        """
-        acquire_request, waiter, queue = (
-            attempt.acquire_request,
-            attempt.waiter,
-            self._grants.queue(condition.feature),
-        )
-        waits = self._context.now() < attempt.timeouts.deadline_s
-        if attempt.withdrawal is not None:
-            return None
-        if attempt.is_final_check or (
-            not waits and self._is_behind_unserved_request(attempt, condition)
+    def _is_waiting_futile(self, attempt: AcquireAttempt, condition: WaitCondition) -> bool:
+        """Return whether a request is out of time, and a search of the pool would not help."""
+        if attempt.is_final_check and (
+            condition.feature == attempt.exhausted_feature
+            or condition.blocker is not None
+            or attempt.timeouts.resumes
         ):
-            return DenialCode.NO_SEATS
-        is_new = waiter.began_s >= attempt.began_s and not attempt.has_waited
-        if not self._waiting.enqueue(waiter, condition, attempt.timeouts):
-            return DenialCode.OVERLOADED
+            return True
+        is_over = self._context.now() >= attempt.timeouts.deadline_s
+        return is_over and self._is_behind_unserved_request(attempt, condition)
+
+    def _start_waiting(self, attempt: AcquireAttempt) -> asyncio.Future[DenialCode | None]:
+        """Look for seats for a request that has just been queued, and return its decision."""
+        waiter = attempt.waiter
         context = copy_context()  # Rules that match on address need `CLIENT_ADDRESS`.
         waiter.evaluate = partial(context.run, self.evaluator.evaluate, attempt)
         waiter.set_aside = partial(context.run, self._set_aside_all_seats, attempt)
-        if is_new and waits:
+        if not attempt.has_waited:
+            attempt.has_waited = True
+            self._record_wait(attempt)
+        queue = self._grants.queue(waiter.condition.feature)
+        self._grants.serve_queue(queue)
+        self._borrower.borrow_if_needed(queue, attempt.acquire_request.reason)
+        return waiter.decision
+
+    def _record_wait(self, attempt: AcquireAttempt) -> None:
+        """Announce a new wait, or correct the count of denials for one that is resumed."""
+        acquire_request, waiter = attempt.acquire_request, attempt.waiter
+        if waiter.began_s < attempt.began_s:
+            # The client's previous request timed out, but the client is still waiting.
+            if acquire_request.is_counted and waiter.condition.reason in _NO_SEATS_WAIT_REASONS:
+                queue = self._grants.queue(waiter.condition.feature)
+                queue.denied = max(0, queue.denied - 1)
+        elif self._context.now() < attempt.timeouts.deadline_s:
             for part in acquire_request.parts:
                 self._denials.record_wait(strip_generated_id(part.asked))
             if acquire_request.is_counted:
                 self._announce(waiter)
-        elif (
-            acquire_request.is_counted
-            and not (is_new or attempt.has_waited)
-            and condition.reason in _NO_SEATS_WAIT_REASONS
-        ):
-            # The client's previous request timed out, but the client is still waiting.
-            queue.denied = max(0, queue.denied - 1)
-        attempt.has_waited = True
-        decision = waiter.decision
-        self._grants.serve_queue(queue)
-        self._borrower.borrow_if_needed(queue, acquire_request.reason)
-        denial = await decision
-        return None if denial is DenialCode.NO_QUORUM else denial  # The next pass finds the cause.
 
     def _is_behind_unserved_request(
         self, attempt: AcquireAttempt, condition: WaitCondition
@@ -414,11 +432,28 @@ class SeatAcquirer:
         This runs when the request's turn in the queue comes. No other request can take held seats.
         """
         plans = self.evaluator.plan_all(attempt)
-        needed = [] if isinstance(plans, tuple) else list_needed_seats(plans)
-        if not any(self.evaluator.is_short_of_seats(attempt.waiter, request) for request in needed):
+        needed = [] if isinstance(plans, Denied) else list_needed_seats(plans)
+        if not self._is_short(attempt, needed):
             attempt.set_aside(needed)
 
     # -- quotas -----------------------------------------------------------------------------
+
+    async def _check_quotas(
+        self, attempt: AcquireAttempt, plans: GrantPlans, *, may_wait: bool
+    ) -> Setback | None:
+        """Recall the shares that block a request, and deny it if it is blocked and cannot wait."""
+        if not attempt.has_recalled_shares and (keys := self._find_blocking_shares(attempt, plans)):
+            if not (may_wait or attempt.timeouts.resumes):
+                attempt.has_recalled_shares = True
+                self._waiting.pause_waiting(attempt.waiter)
+                await self._claimer.shares.recall(keys)
+                return RETRY
+            self._claimer.shares.start_recall(keys)  # It waits in the queue, to keep its position.
+        if not may_wait:
+            for request, plan in plans:
+                if setback := await self._check_quotas_at_deadline(attempt, request, plan):
+                    return setback
+        return None
 
     def _find_blocking_shares(self, attempt: AcquireAttempt, plans: GrantPlans) -> list[str]:
         """Return the quota counters that include shares, for each part that a quota blocks."""
@@ -431,15 +466,11 @@ class SeatAcquirer:
 
     async def _check_quotas_at_deadline(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
-    ) -> Problem | bool:
-        """Decide whether quotas still block a request that may not wait any longer.
-
-        Return True if the request may proceed, False if the caller must evaluate it again from the
-        start, or a denial.
-        """
+    ) -> Setback | None:
+        """Decide whether quotas still block a request that may not wait any longer."""
         quota_check = self.evaluator.check_quotas(attempt.waiter, request, plan)
         if quota_check.blocker is None:
-            return True
+            return None
         denial = self._find_quota_denial(request, plan)
         is_under_way = denial is None or plan.kind is GrantKind.BOOKED
         if (
@@ -447,10 +478,12 @@ class SeatAcquirer:
             and self._context.now() < attempt.timeouts.blocked_s
             and not attempt.is_final_check
         ):
-            return True
+            return None
         if denial is None:
             summary = "the remaining seats go to requests that are ahead in the queue"
-            return build_feature_denial(409, DenialCode.NO_SEATS, request.feature, summary)
+            return Denied(
+                request, build_feature_denial(409, DenialCode.NO_SEATS, request.feature, summary)
+            )
         is_informed = (
             attempt.has_waited
             or attempt.is_final_check
@@ -460,13 +493,13 @@ class SeatAcquirer:
         if is_informed or self.evaluator.has_earlier_quota_waiter(
             attempt.waiter, request, quota_check
         ):
-            return denial
+            return Denied(request, denial)
         # The log may contain checkins that this server has not applied yet, so propose the claim
         # and let the state machine decide. A leveled claim cannot be made without its seats.
         if request.is_leveled or plan.freed < 0:
             attempt.was_rejected = True
             await self._claimer.catch_up()
-            return False
+            return RETRY
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
     def _find_quota_denial(self, request: SeatRequest, plan: GrantPlan) -> Problem | None:
@@ -482,7 +515,7 @@ class SeatAcquirer:
 
     async def _commit_prerequisites(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
-    ) -> Problem | bool:
+    ) -> Setback | None:
         """Obtain what a request needs from the pool before its seats can be granted.
 
         Depending on the grant plan, this method does one of the following:
@@ -491,27 +524,23 @@ class SeatAcquirer:
         * Announces that other clients may share the request's new seat.
         * Commits a quota claim.
         * Takes seats from the job's booking.
-
-        Return True if the request may proceed, False if the caller must evaluate it again from the
-        start, or a denial.
         """
         if plan.kind is GrantKind.TRY_OFFERS:
-            return await self.remote.try_offers(attempt, request, plan.offers)
+            is_joined = request.asked.feature in attempt.remote_shares
+            return (
+                None if is_joined else await self.remote.try_offers(attempt, request, plan.offers)
+            )
         if plan.share_group:
             attempt.offered_groups.add(plan.share_group)
             self._modes.offers.expect_seat(plan.share_group)
-            if (is_first := await self.remote.commit_offer(attempt, plan.share_group)) is not True:
-                return is_first
+            if setback := await self.remote.commit_offer(attempt, plan.share_group):
+                return setback
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
     async def _claim_quota_or_booked_seats(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
-    ) -> Problem | bool:
-        """Commit the quota claim that a request needs, or take seats from its job's booking.
-
-        Return True if the request may proceed, False if the caller must evaluate it again from the
-        start, or a denial.
-        """
+    ) -> Setback | None:
+        """Commit the quota claim that a request needs, or take seats from its job's booking."""
         id, client = request.id, attempt.acquire_request.client
         if plan.kind is GrantKind.BOOKED:
             taking = self._steps.take_booked_seats(
@@ -519,11 +548,11 @@ class SeatAcquirer:
             )
             effect = await self._undelivered.commit(id, taking)
         elif plan.demand is None or id in attempt.claimed_ids:
-            return True
+            return None
         else:
             if request.is_leveled:
                 if request.count and not attempt.has_seats_for(request):
-                    return False
+                    return RETRY
                 attempt.hand_over_seats(request)
             ids = [id] if plan.checkout is None else [id, plan.checkout.id]
             attempt.pinned_claim_ids += ids
@@ -534,36 +563,45 @@ class SeatAcquirer:
             )
             if id in self._context.state.kept and plan.demand.terms is not None:
                 # A retry has taken the seats offline, so no server can get a claim with this ID.
-                return self._responses.duplicate_id_error()
+                return Denied(request, self._responses.duplicate_id_error())
         if isinstance(effect, Problem):
-            return effect
+            return Denied(request, effect)
         if effect is CommandEffect.DONE:
             if plan.kind is GrantKind.BOOKED:
                 attempt.booked_ids[request.asked.feature] = id
             else:
                 attempt.claimed_ids.add(id)
-            return True
+            return None
+        if effect is CommandEffect.REFUSED:
+            return await self._handle_refused_claim(attempt, request, plan)
+        return await self._wait_for_recount(attempt, request)
+
+    async def _wait_for_recount(self, attempt: AcquireAttempt, request: SeatRequest) -> Setback:
+        """Pause after a claim has failed because some server has yet to count its checkouts."""
         now = self._context.now()
-        if effect is not CommandEffect.REFUSED:
-            attempt.recount_since_s = (
-                now if attempt.recount_since_s is None else attempt.recount_since_s
-            )
-            if now > attempt.recount_since_s + _RECOUNT_TIMEOUT_S:
-                detail = (
-                    "the pool is still counting existing checkouts toward its limits: try again"
-                )
-                return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
-            await asyncio.sleep(_RETRY_DELAY_S)
-            return False
+        if attempt.recount_since_s is None:
+            attempt.recount_since_s = now
+        if now > attempt.recount_since_s + _RECOUNT_TIMEOUT_S:
+            detail = "the pool is still counting existing checkouts toward its limits: try again"
+            return Denied(request, self._responses.failover_error(DenialCode.NO_QUORUM, detail))
+        await asyncio.sleep(_RETRY_DELAY_S)
+        return RETRY
+
+    async def _handle_refused_claim(
+        self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
+    ) -> Setback:
+        """Start over after the state machine has refused a claim, unless the time is up."""
+        now = self._context.now()
         if attempt.was_rejected and not attempt.is_final_check:
             # Avoid spinning if the local view of the quotas stays stale.
             await asyncio.sleep(_RETRY_DELAY_S)
         attempt.recount_since_s, attempt.was_rejected = None, True
         if now < attempt.timeouts.blocked_s and not attempt.is_final_check:
-            return False
+            return RETRY
         detail = "the quotas changed while this server was granting the seats: try again"
-        return self._find_quota_denial(request, plan) or self._responses.failover_error(
-            DenialCode.NO_QUORUM, detail
+        denial = self._find_quota_denial(request, plan)
+        return Denied(
+            request, denial or self._responses.failover_error(DenialCode.NO_QUORUM, detail)
         )
 
     # -- granting ---------------------------------------------------------------------------
@@ -585,20 +623,20 @@ class SeatAcquirer:
         response.server = acquired.server or response.server
         return response
 
-    def _grant_all_features(self, attempt: AcquireAttempt) -> _PassResult:
+    def _grant_all_features(self, attempt: AcquireAttempt) -> Granted | Setback:
         """Grant every feature, unless the state changed after seats were held for the request."""
         if self._rules.loading is not None:
-            return None
+            return RETRY
         if attempt.claimed_ids and attempt.ldap_generation != self._rules.ldap_generation:
-            return None  # The quota claims may be for groups that the user has since left.
+            return RETRY  # The quota claims may be for groups that the user has since left.
         plans = self.evaluator.plan_all(attempt)
-        if isinstance(plans, tuple):
-            return None if plans[1].opens else plans
+        if isinstance(plans, Denied):
+            return RETRY if plans.problem.opens else plans
         if not all(_is_ready_to_grant(attempt, plan) for _, plan in plans):
-            return None
+            return RETRY
         if not all(map(attempt.has_seats_for, list_needed_seats(plans))):
-            return None
-        return [self._grant_one_feature(attempt, request, way) for request, way in plans]
+            return RETRY
+        return Granted([self._grant_one_feature(attempt, request, way) for request, way in plans])
 
     def _grant_one_feature(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
@@ -644,9 +682,9 @@ class SeatAcquirer:
         return AcquiredCheckout(request, checkout, kind)
 
 
-def _superseded(attempt: AcquireAttempt) -> DeniedRequest:
+def _superseded(attempt: AcquireAttempt) -> Denied:
     detail = "a retry of this request has taken its place"
-    return attempt.acquire_request.parts[0], Problem(409, DenialCode.SUPERSEDED, detail)
+    return Denied(attempt.acquire_request.parts[0], Problem(409, DenialCode.SUPERSEDED, detail))
 
 
 def _is_ready_to_grant(attempt: AcquireAttempt, plan: GrantPlan) -> bool:

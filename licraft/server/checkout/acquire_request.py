@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from licraft.core.borrow_types import BorrowReason
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.command_outcomes import DenialCode
 from licraft.core.ledger import LedgerCheckout
 from licraft.schema.fields import SLICE_S
 from licraft.schema.problems import Problem
@@ -79,8 +81,34 @@ class AcquiredCheckout:
     server: str = ""
 
 
-DeniedRequest = tuple[SeatRequest, Problem]
-"""A request that gets no seats, and its denial."""
+@dataclass(frozen=True, slots=True)
+class Granted:
+    """The result of a request that got its seats: one checkout for each part."""
+
+    checkouts: list[AcquiredCheckout]
+
+
+@dataclass(frozen=True, slots=True)
+class Denied:
+    """The result of a request that gets no seats: the part that is the cause, and its denial."""
+
+    request: SeatRequest
+    problem: Problem
+
+    @property
+    def is_for_capacity(self) -> bool:
+        """Whether seats or a quota are used up, so that a checkin could change the result."""
+        return self.problem.code in (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
+
+
+class Retry:
+    """The result of a pass whose plans are out of date. The request is evaluated again."""
+
+
+RETRY: Final = Retry()
+
+Setback = Denied | Retry
+"""Why a step ends its pass. A step that lets the pass continue returns None."""
 
 
 class AcquireAttempt:
@@ -115,6 +143,8 @@ class AcquireAttempt:
         """Whether the request is about to be denied, and is only checking that the reason still
         applies.
         """
+        self.exhausted_feature = ""
+        """The feature for which the request has waited, or searched the pool, in vain."""
         self.pinned_claim_ids: list[str] = []
         """The checkouts being granted or replaced. Their quota claims are kept until this pass
         ends.

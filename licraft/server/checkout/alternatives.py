@@ -19,9 +19,9 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import (
-    AcquiredCheckout,
     AcquireRequest,
-    DeniedRequest,
+    Denied,
+    Granted,
     Race,
 )
 from licraft.server.checkout.admission import AdmissionController
@@ -33,11 +33,9 @@ from licraft.server.seats.grants import GrantManager
 MAX_QUEUED_WAYS = 16
 """The most combinations of alternatives in which one request waits."""
 _MAX_REASONS = 3
-_CAPACITY_DENIALS = (DenialCode.NO_SEATS, DenialCode.LIMIT_REACHED)
 
 Choices = Sequence[Sequence[SeatRequest]]
 """For each requested feature, the requests that could serve it, best first."""
-_Result = list[AcquiredCheckout] | DeniedRequest
 
 
 class AlternativeAcquirer:
@@ -50,7 +48,7 @@ class AlternativeAcquirer:
         self._admission = admission
         self._acquirer = acquirer
 
-    async def acquire(self, request: AcquireRequest, choices: Choices) -> _Result:
+    async def acquire(self, request: AcquireRequest, choices: Choices) -> Granted | Denied:
         """Acquire one of the choices for each part of `request`, or return the denial."""
         choices = [self._drop_hopeless(request, each) for each in choices]
         combinations = math.prod(map(len, choices))
@@ -62,7 +60,7 @@ class AlternativeAcquirer:
         )
         if not is_resumed:
             result = await self._try_in_order(request, choices)
-            if isinstance(result, list) or not (request.wait_s and _may_change(result[1])):
+            if isinstance(result, Granted) or not (request.wait_s and _may_change(result)):
                 return result
         if combinations <= MAX_QUEUED_WAYS:
             return await self._wait_for_first(request, list(product(*choices)))
@@ -93,35 +91,30 @@ class AlternativeAcquirer:
         licensed = [choice for choice in choices if choice.feature in features]
         return possible or (admitted or licensed or choices)[:1]
 
-    async def _try_in_order(self, request: AcquireRequest, choices: Choices) -> _Result:
+    async def _try_in_order(self, request: AcquireRequest, choices: Choices) -> Granted | Denied:
         """Try the best choices without waiting, and replace those that are denied."""
-        ranks, denials = [0] * len(choices), list[DeniedRequest]()
-        while True:
+        # With few combinations, all that could fit are tried. With many, a choice is never undone.
+        is_exhaustive = math.prod(map(len, choices)) <= MAX_QUEUED_WAYS
+        untried, denials = {(0,) * len(choices)}, list[Denied]()
+        while untried:
+            untried.remove(ranks := min(untried))
             parts = [each[rank] for each, rank in zip(choices, ranks, strict=True)]
             result = await self._acquirer.acquire_all(
                 replace(request, parts=parts, wait_s=0.0, is_counted=False)
             )
-            if isinstance(result, list) or _ends_request(result[1]):
+            if isinstance(result, Granted) or _ends_request(result.problem):
                 return result
             denials.append(result)
-            denied = result[0].asked.feature
-            # Another part that takes the same seats can also make room.
-            rivals = sorted(
-                (part.asked.feature != denied, -index)
-                for index, part in enumerate(parts)
-                if part.feature == result[0].feature and ranks[index] + 1 < len(choices[index])
-            )
-            if not rivals:
-                break
-            ranks[-rivals[0][1]] += 1
-        part, problem = _combine_denials(denials if len(choices) == 1 else denials[-1:])
-        if problem.code == DenialCode.NO_SEATS and not request.wait_s:
-            self._grants.queue(part.feature).denied += 1
-        return part, problem
+            successors = _list_successors(choices, ranks, result.request)
+            untried.update(successors if is_exhaustive else successors[:1])
+        denied = _combine_denials(denials, len(choices))
+        if denied.problem.code == DenialCode.NO_SEATS and not request.wait_s:
+            self._grants.queue(denied.request.feature).denied += 1
+        return denied
 
     async def _wait_for_first(
         self, request: AcquireRequest, ways: Sequence[Sequence[SeatRequest]]
-    ) -> _Result:
+    ) -> Granted | Denied:
         """Wait in all `ways` at once."""
         race = Race()
         tasks = [
@@ -132,30 +125,47 @@ class AlternativeAcquirer:
             )
             for rank, parts in enumerate(ways)
         ]
-        denials: dict[int, DeniedRequest] = {}
+        denials: dict[int, Denied] = {}
         try:
             while len(denials) < len(tasks):
                 running = [task for rank, task in enumerate(tasks) if rank not in denials]
                 await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
                 for rank, task in enumerate(tasks):
                     if task.done():
-                        if isinstance(result := task.result(), list):
+                        if isinstance(result := task.result(), Granted):
                             return result
                         denials[rank] = result
                 for denied in denials.values():
-                    if _ends_request(denied[1]) and not race.is_decided:
+                    if _ends_request(denied.problem) and not race.is_decided:
                         return denied
         finally:
             race.is_decided = True
             for task in tasks:
                 task.cancel()
         found = [denied for _, denied in sorted(denials.items())]
-        return _combine_denials(found if len(ways[0]) == 1 else found[:1])
+        return _combine_denials(found, len(ways[0]))
 
 
-def _may_change(problem: Problem) -> bool:
+def _list_successors(
+    choices: Choices, ranks: tuple[int, ...], denied: SeatRequest
+) -> list[tuple[int, ...]]:
+    """Return the next combinations that might avoid a denial, the most promising first.
+
+    Each has the next choice for the denied part, or for another part that takes the same seats.
+    """
+    parts = [each[rank] for each, rank in zip(choices, ranks, strict=True)]
+    own = [n for n, part in enumerate(parts) if part.asked.feature == denied.asked.feature]
+    rivals = [n for n, part in enumerate(parts) if part.feature == denied.feature]
+    return [
+        (*ranks[:n], ranks[n] + 1, *ranks[n + 1 :])
+        for n in (*own, *reversed(rivals))
+        if ranks[n] + 1 < len(choices[n])
+    ]
+
+
+def _may_change(denied: Denied) -> bool:
     """Return whether waiting could help a denied request."""
-    return problem.code in _CAPACITY_DENIALS or bool(problem.opens)
+    return denied.is_for_capacity or bool(denied.problem.opens)
 
 
 def _ends_request(problem: Problem) -> bool:
@@ -163,12 +173,17 @@ def _ends_request(problem: Problem) -> bool:
     return problem.status in (400, 429, 503) or problem.code == DenialCode.SUPERSEDED
 
 
-def _combine_denials(denials: Sequence[DeniedRequest]) -> DeniedRequest:
+def _combine_denials(denials: Sequence[Denied], parts: int) -> Denied:
     """Return the first denial that waiting could cure, with the reasons of the others."""
-    (request, problem), *others = sorted(denials, key=lambda each: not _may_change(each[1]))
+    if parts > 1:  # The last combination shows what remains short when all choices are used up.
+        return max(reversed(denials), key=_may_change)
+    first, *others = sorted(denials, key=lambda each: not _may_change(each))
     reasons = [
-        restate_for_product(part, other).detail for part, other in others[: _MAX_REASONS - 1]
+        restate_for_product(each.request, each.problem).detail
+        for each in others[: _MAX_REASONS - 1]
     ]
-    more = "".join(f"; {reason}" for reason in reasons)
+    problem, more = first.problem, "".join(f"; {reason}" for reason in reasons)
     summary = problem.summary and problem.summary + more
-    return request, structs.replace(problem, detail=problem.detail + more, summary=summary)
+    return Denied(
+        first.request, structs.replace(problem, detail=problem.detail + more, summary=summary)
+    )

@@ -18,7 +18,11 @@ from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequ
 from licraft.schema.problems import PRODUCT_CAP, TIME_LIMIT, Problem
 from licraft.schema.public_client_ids import with_public_id
 from licraft.server.checkout.acquire import SeatAcquirer
-from licraft.server.checkout.acquire_request import AcquiredCheckout, AcquireRequest
+from licraft.server.checkout.acquire_request import (
+    AcquiredCheckout,
+    AcquireRequest,
+    Denied,
+)
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.alternatives import AlternativeAcquirer, Choices
 from licraft.server.checkout.denial_helpers import build_feature_denial
@@ -338,13 +342,15 @@ class CheckoutHandler:
             acquired = await self._alternatives.acquire(acquire_request, choices)
         else:
             acquired = await self._acquirer.acquire_all(acquire_request)
-        if isinstance(acquired, tuple):
-            return self._deny(acquired[0], await self._add_holders(*acquired))
-        status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in acquired) else 201
-        return status, [self._acquirer.build_response(each) for each in acquired]
+        if isinstance(acquired, Denied):
+            return self._deny(acquired.request, await self._add_holders(acquired))
+        checkouts = acquired.checkouts
+        status = 200 if all(each.kind is GrantKind.ALREADY_GRANTED for each in checkouts) else 201
+        return status, [self._acquirer.build_response(each) for each in checkouts]
 
-    async def _add_holders(self, request: SeatRequest, problem: Problem) -> Problem:
+    async def _add_holders(self, denied: Denied) -> Problem:
         """Extend the denial of a product with who holds the units that it was short of."""
+        request, problem = denied.request, denied.problem
         is_short = problem.code == DenialCode.NO_SEATS and problem.cause is None
         if not (is_short and request.product is not None) or self.describe_holders is None:
             return problem

@@ -30,7 +30,11 @@ from licraft.schema.checkouts import CheckoutRequest, HeartbeatResult
 from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire import SeatAcquirer
-from licraft.server.checkout.acquire_request import AcquireRequest
+from licraft.server.checkout.acquire_request import (
+    AcquireRequest,
+    Denied,
+    Granted,
+)
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.grant_plan import AdmissionOptions, GrantKind
 from licraft.server.checkout.heartbeat_forwarding import CheckoutHeartbeat, HeartbeatForwarder
@@ -389,19 +393,22 @@ class FailoverHandler:
             [request], fields.client, 0.0, BorrowReason.FAILOVER, options=options, term=fields.term
         )
         acquired = await self._acquirer.acquire_all(acquire_request)
-        if isinstance(acquired, list) and acquired[0].kind is GrantKind.SHARE:
-            shared, server = acquired[0].checkout, acquired[0].server or self._server
+        if isinstance(acquired, Granted) and acquired.checkouts[0].kind is GrantKind.SHARE:
+            shared, server = (
+                acquired.checkouts[0].checkout,
+                acquired.checkouts[0].server or self._server,
+            )
             ttl_s = self._grants.state.ttl_s
             return HeartbeatResult(shared.id, "converted", ttl_s, shared.token, server)
         known = (
-            acquired[0].checkout
-            if isinstance(acquired, list) and fields.product
+            acquired.checkouts[0].checkout
+            if isinstance(acquired, Granted) and fields.product
             else self._find_local_checkout(fields)
         )
         if known is not None:  # A duplicate of this heartbeat may have got new seats meanwhile.
             return self._renew_with_current_token(fields, known)
         return self._build_denied_result(
-            fields, acquired[1].code if isinstance(acquired, tuple) else DenialCode.NO_SEATS
+            fields, acquired.problem.code if isinstance(acquired, Denied) else DenialCode.NO_SEATS
         )
 
     def _build_denied_result(self, fields: TokenFields, code: str) -> HeartbeatResult:

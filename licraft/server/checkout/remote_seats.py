@@ -25,8 +25,14 @@ from licraft.schema.checkouts import (
     CheckoutRequest,
     HeartbeatResult,
 )
-from licraft.schema.problems import Problem
-from licraft.server.checkout.acquire_request import AcquireAttempt, AcquiredCheckout
+from licraft.server.checkout.acquire_request import (
+    RETRY,
+    AcquireAttempt,
+    AcquiredCheckout,
+    Denied,
+    Retry,
+    Setback,
+)
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.quota_claimer import COMMIT_TIMEOUT_S
@@ -123,14 +129,14 @@ class RemoteSeatBroker:
 
     # -- checkouts --------------------------------------------------------------------------
 
-    async def commit_offer(self, attempt: AcquireAttempt, group: str) -> Problem | bool:
+    async def commit_offer(self, attempt: AcquireAttempt, group: str) -> Setback | None:
         """Announce to the pool that this server will have a shared seat for `group`.
 
-        `group` names the clients that may share the seat. Return True once the offer is committed,
-        False if another server's offer was committed first, or an error.
+        `group` names the clients that may share the seat. Return None once the offer is committed,
+        `RETRY` if another server's offer was committed first, or a denial.
         """
         if not is_publishing_enabled(self._context.state):
-            return True
+            return None
         seen = max(
             (offer.made_at for offer in attempt.tried_offers if offer.group == group), default=0
         )
@@ -143,19 +149,19 @@ class RemoteSeatBroker:
         await asyncio.wait([offering], timeout=COMMIT_TIMEOUT_S)
         effect = offering.result().effect if offering.done() and not offering.exception() else None
         if effect in (CommandEffect.DONE, CommandEffect.REFUSED):
-            return effect is CommandEffect.DONE
-        return self._responses.failover_error(
+            return None if effect is CommandEffect.DONE else RETRY
+        problem = self._responses.failover_error(
             DenialCode.NO_QUORUM, f"{self._context.name} cannot commit to the Raft log right now"
         )
+        return Denied(attempt.acquire_request.parts[0], problem)
 
     async def try_offers(
         self, attempt: AcquireAttempt, request: SeatRequest, offers: Sequence[SeatOffer]
-    ) -> bool:
+    ) -> Retry | None:
         """Try in turn each shared or lingering seat that other servers offer.
 
-        Return True if the request joined a shared seat. Otherwise return False, and the caller must
-        plan the request again. If a lingering seat was found, it has been moved to this server for
-        the new plan to use.
+        Return None if the request joined a shared seat. Otherwise the caller must plan the request
+        again. If a lingering seat was found, it has been moved here for the new plan to use.
         """
         until_s = self._context.now() + _PENDING_TIMEOUT_S
         for offer in offers:
@@ -171,7 +177,7 @@ class RemoteSeatBroker:
             if reply.shared is not None:
                 acquired = AcquiredCheckout(request, reply.shared, GrantKind.SHARE, offer.server)
                 attempt.remote_shares[request.feature] = acquired
-                return True
+                return None
             attempt.tried_offers.add(offer)
             if (reply.busy or reply.pending) and self._context.now() < attempt.timeouts.deadline_s:
                 asyncio.get_running_loop().call_later(
@@ -184,8 +190,8 @@ class RemoteSeatBroker:
                     )
                 ) is not None:
                     await asyncio.wait([handover], timeout=_PENDING_TIMEOUT_S)
-                return False
-        return False
+                return RETRY
+        return RETRY
 
     def _retry_offer(self, attempt: AcquireAttempt, offer: SeatOffer) -> None:
         """Let a waiting request try again to use the peer's seat that `offer` advertises."""

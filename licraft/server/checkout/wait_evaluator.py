@@ -14,7 +14,7 @@ from msgspec import structs
 from licraft.core.command_outcomes import DenialCode
 from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
-from licraft.server.checkout.acquire_request import AcquireAttempt, DeniedRequest
+from licraft.server.checkout.acquire_request import AcquireAttempt, Denied
 from licraft.server.checkout.admission import AdmissionController
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
@@ -78,10 +78,10 @@ class WaitEvaluator:
         will be denied outright.
         """
         plans = self.plan_all(attempt)
-        if not isinstance(plans, tuple):
+        if not isinstance(plans, Denied):
             return self.wait_condition(attempt, plans)
-        request, denial = plans
-        if not denial.opens:
+        request = plans.request
+        if not plans.problem.opens:
             return None
         blocker = request.asked.feature, "closed"
         return WaitCondition(
@@ -95,44 +95,57 @@ class WaitEvaluator:
 
     # -- grant plans --------------------------------------------------------------------------
 
-    def plan_all(self, attempt: AcquireAttempt) -> GrantPlans | DeniedRequest:
+    def plan_all(self, attempt: AcquireAttempt) -> GrantPlans | Denied:
         """Decide how each requested feature gets its seats, or return the first denial."""
-        acquire_request = attempt.acquire_request
+        parts = attempt.acquire_request.parts
         if (denial := self._responses.check_can_grant()) is not None:
-            return acquire_request.parts[0], denial
+            return Denied(parts[0], denial)
         if len(self._grants.ledger) >= MAX_CHECKOUTS:
-            return acquire_request.parts[0], self._admission.build_denial(
-                DenialCode.OVERLOADED, acquire_request.parts[0]
-            )
-        found: GrantPlans = []
-        needed: dict[str, int] = {}
-        client, options = acquire_request.client, acquire_request.options
-        for part in acquire_request.parts:
-            request = self._assign_checkout_id(part, attempt)
-            if request.booking or request.product is not None:
-                earlier = [each for each, _ in found]
-                priced = self._admission.update_price(request, client, options, earlier)
-                if isinstance(priced, Problem):
-                    return request, priced
-                request = priced
-            id, feature = request.id, request.feature
-            plan = self._admission.admit(request, client, id, options, claim_id=id)
-            if isinstance(plan, Problem):
-                return request, plan
-            if request.asked.feature in attempt.remote_shares:
-                plan = GrantPlan(GrantKind.TRY_OFFERS, new_user=plan.new_user)
-            elif offers := self._untried_offers(attempt, plan):
-                plan = GrantPlan(GrantKind.TRY_OFFERS, offers=offers, new_user=plan.new_user)
-            elif plan.needs_seats:
-                if feature in needed:  # Several products are paid with it.
-                    claiming = (r.count for r, way in found if r.feature == feature and way.demand)
-                    plan = replace(plan, freed=plan.freed - sum(claiming))
-                total = needed[feature] = needed.get(feature, 0) + request.count
-                if total > self._admission.count_obtainable_seats(feature):
-                    whole = structs.replace(request, count=total)
-                    return whole, self._admission.build_denial(DenialCode.NO_SEATS, whole)
-            found.append((request, plan))
-        return found
+            return Denied(parts[0], self._admission.build_denial(DenialCode.OVERLOADED, parts[0]))
+        plans: GrantPlans = []
+        for part in parts:
+            planned = self._plan_part(attempt, self._assign_checkout_id(part, attempt), plans)
+            if isinstance(planned, Denied):
+                return planned
+            plans.append(planned)
+        return plans
+
+    def _plan_part(
+        self, attempt: AcquireAttempt, request: SeatRequest, earlier: GrantPlans
+    ) -> tuple[SeatRequest, GrantPlan] | Denied:
+        """Price and admit one part of a request, which is granted after the `earlier` parts."""
+        client, options = attempt.acquire_request.client, attempt.acquire_request.options
+        if request.booking or request.product is not None:
+            others = [each for each, _ in earlier]
+            priced = self._admission.update_price(request, client, options, others)
+            if isinstance(priced, Problem):
+                return Denied(request, priced)
+            request = priced
+        plan = self._admission.admit(request, client, request.id, options, claim_id=request.id)
+        if isinstance(plan, Problem):
+            return Denied(request, plan)
+        if request.asked.feature in attempt.remote_shares:
+            return request, GrantPlan(GrantKind.TRY_OFFERS, new_user=plan.new_user)
+        if offers := self._untried_offers(attempt, plan):
+            return request, GrantPlan(GrantKind.TRY_OFFERS, offers=offers, new_user=plan.new_user)
+        return (
+            self._add_earlier_parts(request, plan, earlier) if plan.needs_seats else (request, plan)
+        )
+
+    def _add_earlier_parts(
+        self, request: SeatRequest, plan: GrantPlan, earlier: GrantPlans
+    ) -> tuple[SeatRequest, GrantPlan] | Denied:
+        """Allow for the parts that are paid with the same feature, and deny what can never fit."""
+        total, claimed = request.count, 0
+        for other, other_plan in earlier:
+            if other.feature == request.feature and other_plan.needs_seats:
+                total += other.count
+                claimed += other.count if other_plan.demand else 0
+        if total > self._admission.count_obtainable_seats(request.feature):
+            needed = list_needed_seats([*earlier, (request, plan)])
+            whole = next(each for each in needed if each.feature == request.feature)
+            return Denied(whole, self._admission.build_denial(DenialCode.NO_SEATS, whole))
+        return request, replace(plan, freed=plan.freed - claimed) if claimed else plan
 
     def _assign_checkout_id(self, request: SeatRequest, attempt: AcquireAttempt) -> SeatRequest:
         """Return the request with the id that its checkout would get if it were granted now."""

@@ -16,7 +16,10 @@ from licraft.core.sites import SITE_ID_PREFIX
 from licraft.errors import ProposalError
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.server.checkout.acquire import SeatAcquirer
-from licraft.server.checkout.acquire_request import AcquireRequest
+from licraft.server.checkout.acquire_request import (
+    AcquireRequest,
+    Granted,
+)
 from licraft.server.checkout.grant_plan import AdmissionOptions
 from licraft.server.checkout.seat_request import request_own_seats
 from licraft.server.context import ServerContext
@@ -103,7 +106,7 @@ class SeatGatherer:
                 is_counted=False,
             )
         )
-        if not isinstance(acquired, list):
+        if not isinstance(acquired, Granted):
             return False
         command = AddSiteSeats(context.name, name, instance, id, seat_class, count)
         moving = transfer_checkouts(self._grants, context.proposer, [id], command, ends=True)
