@@ -5,14 +5,13 @@ The manual leaves some choices to the pool, such as which code a seat is under. 
 take a route with a certain obstacle, and must not deny a request that has a route without any.
 """
 
-from dataclasses import replace
 from itertools import combinations
 from math import inf
 
 from consistency import sold
 from consistency.sold import Claim
 from consistency.state import Holder, Holding, NamedUser
-from consistency.vocabulary import Checkout, TakeOffline, Terse, value
+from consistency.vocabulary import Checkout, TakeOffline, Terse, replace, value
 
 DENIAL_CODES = {
     "license": {"not_licensed"},
@@ -351,6 +350,8 @@ def _check_terms(state, after, route):
     """There must be enough seats under the codes that have the right terms."""
     claim, counted = route.claim, route.claim.counted
     codes = state.seat_codes(counted)
+    if len(codes) == 1:
+        return []
     was, now = (
         sold.count_unplaced(state.codes, _claims_on_codes(s, counted), counted)
         for s in (state, after)

@@ -95,7 +95,7 @@ class Generator:
         self.products = ["flow", "mesh"][: self.pick(1, 2)] if "price" in traits else []
         self.features = self.counted + self.products
         self._named = [each for each in self.counted if self.uses("named_users", 0.8)]
-        self._sim_has_price = self.uses("ways_to_pay", 0.3)
+        self._sim_has_price = self.uses("ways_to_pay", 0.3) and "sim" not in self._named
         self._share = self.pick(("user",), ("host",), ("user", "host"), ("user", "display"))
         self._level = self.pick(("user",), ("host",), ("user", "host"), ("user", "display"))
         self._favorite = self.pick(*self.features)

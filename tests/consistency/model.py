@@ -5,14 +5,13 @@ that explains them, as a linearizability checker does. It keeps every state that
 end in, and raises `Disagreement` when there is none.
 """
 
-from dataclasses import replace
 from math import inf
 
 from consistency import admission, responses, sold
 from consistency import vocabulary as v
 from consistency.responses import keep_possible, require
 from consistency.state import NamedUser, State, Timer
-from consistency.vocabulary import EXPIRY_GRACE_DAYS, TTL_S, Disagreement
+from consistency.vocabulary import EXPIRY_GRACE_DAYS, TTL_S, Disagreement, replace
 
 SLACK_S = 3
 """How much later than its nominal time a timer may take effect."""

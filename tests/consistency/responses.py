@@ -1,6 +1,5 @@
 """Which responses to a request are right: grants, denials, and silence while it waits."""
 
-from dataclasses import replace
 from math import inf
 
 from consistency import admission, sold
@@ -13,7 +12,7 @@ from consistency.admission import (
     list_routes,
     obstacle_if,
 )
-from consistency.vocabulary import Book, Disagreement, TakeOffline
+from consistency.vocabulary import Book, Disagreement, TakeOffline, replace
 
 FINAL_CAUSES = {"license", "named_users", "access", "offline"}
 """A request does not wait for these obstacles to go away."""

@@ -4,8 +4,6 @@ There are no servers. States are immutable, because the model keeps several of t
 responses so far do not tell which of several permitted choices the pool has made.
 """
 
-from dataclasses import replace
-from functools import cached_property
 from math import inf
 
 from consistency import sold
@@ -18,6 +16,7 @@ from consistency.vocabulary import (
     Request,
     Rule,
     Terse,
+    replace,
     value,
 )
 
@@ -114,7 +113,7 @@ class State:
 
     # The license.
 
-    @cached_property
+    @property
     def codes(self):
         return sold.valid_codes(self.license, self.hour // 24)
 

@@ -16,6 +16,14 @@ value = dataclass(frozen=True, repr=False)
 entity = dataclass(frozen=True, repr=False, eq=False)
 
 
+def replace(original, **changes):
+    """Like `dataclasses.replace`, but several times as fast."""
+    assert changes.keys() <= vars(original).keys()
+    copy = object.__new__(type(original))
+    vars(copy).update(vars(original), **changes)
+    return copy
+
+
 class Terse:
     """Prints only the fields that differ from their defaults, to keep traces readable."""
 
