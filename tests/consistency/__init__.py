@@ -15,5 +15,6 @@ The rest is the test:
     wire         translation between the vocabulary and licraft's formats
     driver       performs operations on an `InProcessPool`, and collects its responses
     run          plays a configuration on a pool and on the model, and shrinks failures
+    exercised    which traits a run has really used
     suite        the command line, `python -m tests.consistency`
 """

@@ -280,6 +280,12 @@ class Driver:
         for session in self.sessions.values():
             if session.until_hour <= self.hour:
                 session.status = "ended"
+        leader, lasting = pool.server(pool.leader), len(self.list_sessions("offline"))
+        await pool.until(
+            lambda: sum(not each.written_off for each in leader.offline().seats) <= lasting,
+            "expired offline seats are freed",
+            TIMEOUT_S,
+        )
 
     async def _interrupt(self, outage, name):
         pool = self.pool
@@ -322,7 +328,7 @@ class Driver:
     async def _renew_checkout(self, session, checkout, in_outage):
         """Follow the rules of http-clients.rst until the checkout is renewed or lost."""
         pool, request = self.pool, session.request
-        idle = [86_400.0] if session.is_idle else UNSET
+        idle = [float(v.IDLE_S)] if session.is_idle else UNSET
         body = HeartbeatRequest([checkout.token], nonce=wire.make_nonce(request), idle=idle)
         deadline_s = pool.now() + TIMEOUT_S
         while True:

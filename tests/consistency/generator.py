@@ -21,7 +21,7 @@ LINGER_S = 15
 LICENSE_TRAITS = (
     *("version", "edition", "signer", "unbound", "starts", "expires", "replaces", "overdraft"),
     *("share", "share_limit", "linger", "max_ttl", "offline_limit", "no_write_off", "uncounted"),
-    *("named_users", "price", "tiers", "cap", "level", "add_up", "ways_to_pay"),
+    *("named_users", "price", "tiers", "cap", "level", "add_up", "ways_to_pay", "min_idle"),
 )
 POLICY_TRAITS = (
     *("deny", "hours", "each", "each_host", "together", "reserve", "lend", "priority", "overtake"),
@@ -45,6 +45,7 @@ NEEDS = {
     **dict.fromkeys(("lend", "priority", "overtake", "move_to_front"), "wait"),
     **dict.fromkeys(("starts", "expires", "hours", "max_time"), "clock"),
     "share_limit": "share",
+    "min_idle": "idle",
     "overdraft_rule": "overdraft",
     "user_list": "named_users",
 }
@@ -175,6 +176,7 @@ class Generator:
             edition=self.pick("basic", "pro") if self.uses("edition", 0.9) else "",
             linger_s=LINGER_S if self.uses("linger", 0.7) else 0,
             offline_hours=self.pick(0, 30, 30) if self.uses("offline_limit") else 30 * 24,
+            min_idle_s=2 * v.IDLE_S if self.uses("min_idle", 0.7) else 0,
             max_ttl_s=30 if self.uses("max_ttl") else inf,
             no_write_off=self.uses("no_write_off", 0.7),
             **self._make_dates(),

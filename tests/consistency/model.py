@@ -156,11 +156,18 @@ def _leave(state, holding, holder, end_s, may_linger=False):
     return state.swap(holding, kept)
 
 
-def _list_linger_times(state, holding, claim):
-    """Return how long a seat would linger under each code that it may be under."""
+def _list_governing_codes(state, holding):
+    """Return the codes whose options may apply to a holding."""
+    claim = holding.claim
     codes = [claim.price] if claim.price else list(holding.codes)
     if holding.is_outdated:
         codes += [code for code in state.license if code.feature == claim.feature]
+    return codes
+
+
+def _list_linger_times(state, holding, claim):
+    """Return how long a seat would linger under each code that it may be under."""
+    codes = _list_governing_codes(state, holding)
     rule = state.first_rule("linger", claim)
     times_s = [max(code.linger_s, rule.time_s if rule else 0) for code in codes]
     return times_s + [0] * bool(holding.is_outdated or holding.request.job)
@@ -312,7 +319,9 @@ def _list_losses(state, holding, holder):
     if holder.doom:
         yield holder.doom, True
     if holder.is_idle and state.first_rule("idle", claim):
-        yield "idle", len(holding.holders) == 1 and not holding.request.job
+        allows = [code.min_idle_s <= v.IDLE_S for code in _list_governing_codes(state, holding)]
+        if any(allows) or holding.is_outdated:
+            yield "idle", all(allows) and not holding.request.job
     rule = state.first_rule("max_time", claim)
     if rule and not holding.job and (state.hour - holder.since_hour) * 3600 >= rule.time_s:
         # Under a newer rule, the program first gets a warning period.

@@ -22,6 +22,7 @@ PATIENCE_S = 4.0
 class Step:
     operation: v.Operation
     observed: list
+    is_cleanup: bool
 
 
 class Run(logging.Handler):
@@ -30,7 +31,7 @@ class Run(logging.Handler):
     def __init__(self, configuration):
         super().__init__(logging.ERROR)
         self.configuration, self.model = configuration, Model()
-        self.steps, self._exceptions = [], []
+        self.steps, self._exceptions, self._is_cleaning_up = [], [], False
 
     def emit(self, record):
         if record.exc_info:
@@ -61,7 +62,7 @@ class Run(logging.Handler):
             return
         if isinstance(operation, v.Outage):
             await self._end_sessions(v.Withdraw, "waiting")
-        self.steps.append(step := Step(operation, driver.events))
+        self.steps.append(step := Step(operation, driver.events, self._is_cleaning_up))
         start_s, start_index = pool.now(), pool.log.index
         why = await self._ask_why(operation)
         result = await driver.perform(operation)
@@ -114,6 +115,7 @@ class Run(logging.Handler):
 
     async def _check_out_everything(self):
         """When everyone has left, no seat may be missing."""
+        self._is_cleaning_up = True
         await self._end_sessions(v.Withdraw, "waiting")
         await self._end_sessions(v.Checkin, "running")
         await self._end_sessions(v.GiveBack, "offline", "booked")
@@ -157,8 +159,7 @@ class Failure:
         return getattr(self.error, "kind", None) or repr(self.error)[:60]
 
 
-def find_failure(configuration):
-    run = Run(configuration)
+def find_failure(run):
     try:
         run.play()
     except Exception as error:  # noqa: BLE001
@@ -177,7 +178,7 @@ def shrink(failure):
         smaller = replace(
             failure.run.configuration, operations=operations, ends_empty=False, **changes
         )
-        found = find_failure(smaller)
+        found = find_failure(Run(smaller))
         if is_same := found and found.kind == failure.kind:
             failure = found
         return is_same

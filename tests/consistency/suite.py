@@ -5,8 +5,10 @@ import sys
 import time
 import traceback
 from collections import defaultdict
+from itertools import combinations
 
-from consistency.generator import generate
+from consistency.exercised import find_exercised
+from consistency.generator import TRAITS, generate
 from consistency.run import Run, find_failure, shrink
 from consistency.vocabulary import Disagreement
 
@@ -23,22 +25,28 @@ def parse_arguments():
     add("--seeds", type=parse_seeds, required=True, help="7, or 7,9, or 0:500 (without 500)")
     add("--minutes", type=float, default=float("inf"), help="start no seed after this time")
     add("--examples", type=int, default=1, help="the failures to shrink and print for each kind")
-    add("--trace", action="store_true", help="print whole runs, and stop at the first failure")
+    add("--trace", action="store_true", help="also print each whole run")
+    add("--cover", action="store_true", help="choose a few seeds that exercise all pairs of traits")
     return parser.parse_args()
 
 
 def main():
     arguments = parse_arguments()
     deadline_s = time.monotonic() + 60 * arguments.minutes
-    failures, played = defaultdict(list), 0
+    failures, exercised, played = defaultdict(list), {}, 0
     for seed in arguments.seeds:
         if time.monotonic() > deadline_s:
             break
         played += 1
-        if arguments.trace:
-            print(Run(generate(seed)).play().describe())
-        elif failure := find_failure(generate(seed)):
+        run = Run(generate(seed))
+        if failure := find_failure(run):
             failures[failure.kind].append(failure)
+        elif arguments.cover:
+            exercised[seed] = find_exercised(run)
+        if arguments.trace:
+            print(run.describe())
+    if arguments.cover:
+        print_cover(exercised)
     cpu_s = time.process_time()
     for found in failures.values():
         for failure in sorted(found, key=lambda each: len(each.run.steps))[: arguments.examples]:
@@ -51,6 +59,15 @@ def main():
         f"{played - failed} of {played} configurations agree with the model ({cpu_s:.0f} s of CPU)"
     )
     sys.exit(bool(failed))
+
+
+def print_cover(exercised):
+    missing, chosen = set(combinations(sorted(TRAITS), 2)), []
+    pairs = {seed: set(combinations(sorted(traits), 2)) for seed, traits in exercised.items()}
+    while any(missing & each for each in pairs.values()):
+        chosen.append(max(pairs, key=lambda seed: len(missing & pairs[seed])))
+        missing -= pairs[chosen[-1]]
+    print(f"the seeds {sorted(chosen)} exercise all pairs except {sorted(missing)}")
 
 
 def print_failure(failure):

@@ -9,6 +9,7 @@ from math import inf
 
 START_HOUR = 12
 TTL_S = 40
+IDLE_S = 86_400
 EXPIRY_GRACE_DAYS = 2
 VENDOR, RESELLER = "vendor", "reseller"
 
@@ -56,6 +57,7 @@ class Code(Terse):
     share: tuple[str, ...] = ()
     share_limit: float = inf
     linger_s: int = 0
+    min_idle_s: int = 0
     offline_hours: int = 30 * 24
     max_ttl_s: float = inf
     no_write_off: bool = False
@@ -75,7 +77,14 @@ class Code(Terse):
     @property
     def options(self):
         sharing = self.share, self.share_limit
-        return self.edition, sharing, self.linger_s, self.offline_hours, self.overdraft
+        return (
+            self.edition,
+            sharing,
+            self.linger_s,
+            self.min_idle_s,
+            self.offline_hours,
+            self.overdraft,
+        )
 
     @property
     def limits(self):
@@ -203,7 +212,7 @@ class Abandon(Followup):
 
 
 class GoIdle(Followup):
-    """A program reports from now on that it has been idle for a day."""
+    """A program reports from now on that it has been idle for `IDLE_S`."""
 
 
 class Retry(Followup):

@@ -56,6 +56,7 @@ def sign_code(code, pool_key):
         "share": ",".join(code.share),
         "share_limit": _finite(code.share_limit),
         "linger": code.linger_s and f"{code.linger_s}s",
+        "min_idle": code.min_idle_s and f"{code.min_idle_s}s",
         "offline": code.offline_hours != v.Code.offline_hours and f"{code.offline_hours}h",
     }
     more = {"uncounted": code.count == inf}
