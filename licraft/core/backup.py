@@ -37,7 +37,9 @@ def extract_backup(state: PoolState) -> PoolState:
     A batch job may have checked out some of the seats that it booked. Those checkouts do not
     survive the loss of the servers, so the copy shows the seats as booked but unused.
     """
-    kept = {id: _copy_without_job_step_seats(each) for id, each in state.kept.items()}
+    kept = {
+        id: _copy_without_job_step_seats(each, state.version) for id, each in state.kept.items()
+    }
     away, rights = count_idle_held_seats(kept), QuotaState()
     for id, right in state.rights.held.items():
         if id in kept and right.is_for_license and not right.group:
@@ -70,7 +72,9 @@ def extract_backup(state: PoolState) -> PoolState:
         old_ca_expires=state.old_ca_expires,
         ldap=LdapState(dict(state.ldap.groups), 0, state.ldap.synced_s, state.ldap.interval_s),
         named_users={
-            feature: NamedUserList(users=dict(names.users))
+            feature: NamedUserList(
+                users={name: replace(user, classes=()) for name, user in names.users.items()}
+            )
             for feature, names in state.named_users.items()
             if names.users
         },
@@ -88,7 +92,7 @@ def extract_backup(state: PoolState) -> PoolState:
     )
 
 
-def _copy_without_job_step_seats(kept: PoolHeldSeats) -> PoolHeldSeats:
+def _copy_without_job_step_seats(kept: PoolHeldSeats, state_version: int) -> PoolHeldSeats:
     # Up to 100,000 of these calls block the server, and `replace` is five times slower.
     return PoolHeldSeats(
         kept.purpose,
@@ -102,7 +106,8 @@ def _copy_without_job_step_seats(kept: PoolHeldSeats) -> PoolHeldSeats:
         {},
         kept.written_off,
         kept.since_s,
-        product=kept.product,
+        kept.vendor if state_version >= 5 else "",
+        kept.product,
     )
 
 

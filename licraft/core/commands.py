@@ -21,7 +21,7 @@ from licraft.core.ldap_groups import LdapSync
 from licraft.core.license import LicenseFile
 from licraft.core.license_terms import TermsLimits
 from licraft.core.policy import PolicyFile
-from licraft.core.pool_held_seats import CheckoutsToBook, HoldEndReason
+from licraft.core.pool_held_seats import CheckoutsToBook, HoldEndReason, HoldLimits
 from licraft.core.prices import Product, ProductClaim, ProductDemand, ProductUse
 from licraft.core.state import PoolState
 from licraft.core.state_version import added_in_version
@@ -720,9 +720,9 @@ class OfferSeats(Command):
 class TakeRight(Command):
     """Count a checkout against pool-wide seat limits and reservations (a quota claim).
 
-    `newer` lists the reservations, as (quota key, seats), on seats whose product version is new
-    enough for the checkout. `QuotaState.find_exceeded_quota` and `find_version_shortage` decide
-    whether the checkout fits.
+    `limits` and `reserved` are pairs of a quota key and its seats. `reserved` ends with 0 seats for
+    those without a reservation, and `newer` has the reservations on seats of a version that is new
+    enough. `core.admission` decides whether the checkout fits.
 
     The class cannot be renamed, because the Raft log stores its name.
     """
@@ -741,7 +741,7 @@ class TakeRight(Command):
     version: str | None = None
     newer: tuple[tuple[str, int], ...] = ()
     instead_of: str = ""
-    """The ID of a checkout on the same server that ends when this one is granted."""
+    """The ID of a checkout that ends when this one is granted, or of a step's booked seats."""
     proofs: int | None = field(default=None, metadata=added_in_version(3))
     """If the checkout needs a license proof: how many seats of the feature may have one."""
     terms: TermsLimits | None = field(default=None, metadata=added_in_version(4))
@@ -752,6 +752,7 @@ class TakeRight(Command):
     """Whether the chosen terms replace those that the checkout already has."""
     product: ProductDemand | None = field(default=None, metadata=added_in_version(4))
     """If it names a group, `count` seats are set aside, and those that it needs go to the pool."""
+    also_instead_of: tuple[str, ...] = field(default=(), metadata=added_in_version(5))
 
 
 @dataclass(frozen=True, slots=True)
@@ -818,6 +819,7 @@ class KeepSeats(Command):
     product: Product | None = field(default=None, metadata=added_in_version(4))
     limits_product: bool = field(default=False, metadata=added_in_version(4))
     """Whether `most` counts seats of the product instead of units."""
+    limits: HoldLimits | None = field(default=None, metadata=added_in_version(5))
 
 
 @dataclass(frozen=True, slots=True)
@@ -832,6 +834,7 @@ class ExtendKept(Command):
     id: str
     until_s: int
     about: str = field(default="", metadata=added_in_version(3))
+    limits: HoldLimits | None = field(default=None, metadata=added_in_version(5))
 
 
 @dataclass(frozen=True, slots=True)
@@ -929,6 +932,7 @@ class LendBooked(Command):
     count: int
     client: ClientIdentity
     product: Product | None = field(default=None, metadata=added_in_version(4))
+    claim: TakeRight | None = field(default=None, metadata=added_in_version(5))
 
 
 @dataclass(frozen=True, slots=True)

@@ -409,7 +409,7 @@ def _feature_entitlement(
     is_unlimited = any(code.is_uncounted for code in valid)
     counted = [] if is_unlimited else valid
     shares = _sum_distributions(counted)
-    versions = _seats_by_version(valid) if state_version >= 2 else ()
+    versions = seats_by_version(valid) if state_version >= 2 else ()
     return Entitlement(
         feature=feature,
         count=UNCOUNTED_SEATS if is_unlimited else sum([code.count for code in valid]),
@@ -455,7 +455,7 @@ def _single_code_entitlement(
     )
 
 
-def _seats_by_version(codes: list[LicenseCode]) -> SeatsByVersion:
+def seats_by_version(codes: list[LicenseCode]) -> SeatsByVersion:
     """Return the number of seats licensed up to each product version, oldest first."""
     found: dict[Any, tuple[str, int]] = {}
     for code in codes:

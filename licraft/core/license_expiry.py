@@ -18,7 +18,7 @@ EXPIRY_WARNING_DAYS = (30, 14, 7, 1)
 """How many days before an expiration a warning is sent, once for each value."""
 
 _DAY = timedelta(days=1)
-_MAX_SCHEDULE_DATES = 50
+MAX_SCHEDULE_DATES = 50
 """The limit on future dates in a schedule. A feature can have 5,000 codes with distinct dates."""
 
 SeatSchedule = tuple[tuple[date, int], ...]
@@ -52,10 +52,10 @@ def licensed_seat_schedules(
 
 def schedule_dates(codes: tuple[LicenseCode, ...], today: date) -> list[date]:
     """Return today and the next dates on which one of a feature's codes starts or has expired."""
-    return [today, *_future_change_dates(codes, today)[:_MAX_SCHEDULE_DATES]]
+    return [today, *future_change_dates(codes, today)[:MAX_SCHEDULE_DATES]]
 
 
-def _future_change_dates(codes: tuple[LicenseCode, ...], today: date) -> list[date]:
+def future_change_dates(codes: tuple[LicenseCode, ...], today: date) -> list[date]:
     """Return the future dates on which a license code becomes valid or stops being valid."""
     days = {code.starts for code in codes if code.starts}
     days |= {code.expires + _DAY for code in codes if code.expires and code.expires < date.max}
@@ -125,7 +125,7 @@ def licensed_until(
         feature, ((today, 0),)
     )
     enough = max(1, min(seats, plan[0][1]))
-    unplanned = next(iter(_future_change_dates(own.codes, today)[_MAX_SCHEDULE_DATES:]), None)
+    unplanned = next(iter(future_change_dates(own.codes, today)[MAX_SCHEDULE_DATES:]), None)
     end = next((day for day, count in plan if count < enough), unplanned)
     return None if end is None else end - _DAY
 

@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
+from itertools import product
 
 from licraft.core.license import LicenseCode
 from licraft.core.product_version import version_coverage_sort_key
@@ -133,6 +135,33 @@ def choose_terms(free: Sequence[tuple[str, int]], count: int, *, proved: bool) -
         if found := take_seats([first, *rest], count):
             return found
     return ()
+
+
+def count_choosable_seats(free: Sequence[tuple[str, int]], *, proved: bool) -> int:
+    """Return the most seats for which `choose_terms` finds terms."""
+    available = [(parse_terms(key), seats) for key, seats in free if seats > 0]
+    if not proved or len(available) < 2:
+        return sum(seats for _, seats in available)
+    return max(
+        sum(seats for terms, seats in available if terms.includes(shown)) for shown, _ in available
+    )
+
+
+def remove_seats(seats: SeatsByTerms, taken: SeatsByTerms) -> SeatsByTerms:
+    """Return the `seats` without as many as `taken` has, removing the most similar ones first."""
+    left, missing = Counter[str](), dict(taken)
+    for key, count in seats:
+        left[key] += count
+
+    def difference(pair: tuple[str, str]) -> tuple[bool, ...]:
+        new, old = map(parse_terms, pair)
+        return new != old, new.options != old.options, new.version != old.version
+
+    for new, old in sorted(product(missing, reversed(left)), key=difference):
+        count = min(missing[new], left[old])
+        missing[new] -= count
+        left[old] -= count
+    return tuple((+left).items())
 
 
 def take_seats(seats: Sequence[tuple[str, int]], count: int) -> SeatsByTerms:

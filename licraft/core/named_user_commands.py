@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from licraft.core.commands import Command
+from licraft.core.named_users import PlaceRequest
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,3 +41,13 @@ class RemoveUser(Command):
 
     feature: str
     user: str
+
+
+@dataclass(frozen=True, slots=True)
+class TakePlaces(Command):
+    """Take all the places that a request needs, or none. It succeeds `RecordFirstUse`."""
+
+    SINCE: ClassVar[int] = 5
+
+    requests: tuple[PlaceRequest, ...]
+    """At most one for each feature."""

@@ -3,12 +3,16 @@
 A license code with `named_users` gives its feature that many *places*. A user takes a place at the
 first checkout, or when an administrator assigns it, and no seat is granted before that is
 committed. A removed user's place stays taken until none of the user's seats can be in use anymore,
-and until the vendor's waiting time is over. `core.rules.named_users` changes the lists.
+and until the vendor's waiting time is over. `core.rules.named_users` changes the lists, and
+`core.named_places` counts the places of codes that differ.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+
+from licraft.core.product_version import version_coverage_sort_key
+from licraft.core.state_version import added_in_version
 
 MAX_NAMED_USERS = 10_000
 """The most places that one feature can have."""
@@ -18,8 +22,47 @@ DEFAULT_REASSIGN_S = 86_400
 
 
 @dataclass(frozen=True, slots=True)
+class PlaceClass:
+    """The places of the codes that have the same `options` (a digest) and `version`."""
+
+    options: str
+    version: str
+    places: int
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """What a user needs a place for. A use with a proof needs a second `Place` that says so."""
+
+    options: str
+    version: str
+    is_proved: bool = False
+
+    def covers(self, other: Place) -> bool:
+        """Return whether a user who has this place needs nothing more for `other`."""
+        mine, theirs = (version_coverage_sort_key(each.version) for each in (self, other))
+        return (self.options, self.is_proved) == (other.options, other.is_proved) and mine >= theirs
+
+
+@dataclass(frozen=True, slots=True)
+class PlaceRequest:
+    """The places that a user needs for a grant. If there are none, a place of any class will do."""
+
+    feature: str
+    user: str
+    places: tuple[Place, ...] = ()
+    provable: tuple[PlaceClass, ...] = ()
+    """For a proof: the classes of the codes that the client trusts."""
+
+    @property
+    def is_proved(self) -> bool:
+        """Whether the user gets a license proof."""
+        return any(place.is_proved for place in self.places)
+
+
+@dataclass(frozen=True, slots=True)
 class NamedUser:
-    """One place on a list. Times are on the pool clock, and 0 stands for never."""
+    """One user on a list. Times are on the pool clock, and 0 stands for never."""
 
     assigned_s: int
     first_used_s: int = 0
@@ -32,6 +75,10 @@ class NamedUser:
     """Whether the license has shrunk, so that it has no room for this user."""
     by_administrator: bool = False
     """Whether an administrator assigned the place before the user's first checkout."""
+    used: tuple[Place, ...] = field(default=(), metadata=added_in_version(5))
+    """All that the user has needed a place for, under any license."""
+    classes: tuple[int, ...] = field(default=(), metadata=added_in_version(5))
+    """The positions in `NamedUserList.classes` of the user's current places."""
 
     @property
     def is_removed(self) -> bool:
@@ -61,17 +108,29 @@ class NamedUserList:
     reassign_s: int = 0
     users: dict[str, NamedUser] = field(default_factory=dict)
     """The places that are taken, by `user_key`."""
+    classes: tuple[PlaceClass, ...] = field(default=(), metadata=added_in_version(5))
+    holders: dict[int, int] = field(default_factory=dict, metadata=added_in_version(5))
+    """The number of users in each of the `classes`, by position."""
+    second_places: int = field(default=0, metadata=added_in_version(5))
+    """The places that users have in addition to their first."""
+
+    @property
+    def taken(self) -> int:
+        """The number of places that are not free."""
+        return len(self.users) + self.second_places
 
     @property
     def has_room(self) -> bool:
         """Whether a place is free."""
-        return len(self.users) < self.limit
+        return self.taken < self.limit
 
 
 def add_named_users(lists: dict[str, NamedUserList], more: dict[str, NamedUserList]) -> None:
     """Add the users from one part of a backup to the lists from the earlier parts."""
     for feature, names in more.items():
-        lists.setdefault(feature, NamedUserList()).users |= names.users
+        # Classes are assigned anew when the license is installed.
+        users = {name: replace(user, classes=()) for name, user in names.users.items()}
+        lists.setdefault(feature, NamedUserList()).users |= users
 
 
 def user_key(user: str) -> str:

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from licraft.core.client_identity import ClientIdentity
+from licraft.core.named_users import PlaceRequest
 from licraft.core.prices import Product, requested_feature
 from licraft.core.state_version import added_in_version
 
@@ -52,6 +53,24 @@ class JobStepSeats:
     count: int
     client: ClientIdentity
     product: Product | None = field(default=None, metadata=added_in_version(4))
+    has_booked_terms: bool = field(default=False, metadata=added_in_version(5))
+    """Whether the license terms of its claim go back to the booking when it ends."""
+
+
+@dataclass(frozen=True, slots=True)
+class HoldLimits:
+    """The limits on offline seats that only a server knows, from the policy and the vendor keys."""
+
+    most: int | None = None
+    """How many seats the holder's user group may have offline."""
+    counts_product: bool = False
+    """Whether `most` counts seats of the product instead of units."""
+    policy: tuple[tuple[str, int], ...] = ()
+    """The policy's limits, by quota key."""
+    signed: tuple[str, ...] | None = None
+    """If the seats have a proof: its signer's codes (see `hold_periods.short_signature`)."""
+    place: PlaceRequest | None = None
+    """The named place that is taken together with the seats."""
 
 
 @dataclass(slots=True)
@@ -96,10 +115,13 @@ class PoolHeldSeats:
     @property
     def used_by_steps(self) -> int:
         """The number of seats of `requested_feature` that job steps have checked out."""
-        return sum(s.count if s.product is None else s.product.seats for s in self.lent.values())
+        is_product = self.product is not None
+        return sum(
+            s.product.seats if s.product and is_product else s.count for s in self.lent.values()
+        )
 
     def can_lend(self, count: int, product: Product | None) -> bool:
-        """Return whether a job step can have `count` of these seats, for `product` if it is set."""
+        """Return whether a step without a claim, as before state version 5, can have its seats."""
         if product is None or self.product is None:
             return product is self.product and 1 <= count <= self.idle_count
         has_seats = 1 <= product.seats <= self.product.seats - self.used_by_steps

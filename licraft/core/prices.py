@@ -117,7 +117,7 @@ class ProductDemand:
     claim: ProductClaim
     limits: tuple[tuple[str, int], ...] = ()
     reserved: tuple[tuple[str, int], ...] = ()
-    """The reservations within the cap, as in `QuotaState.find_exceeded_quota`."""
+    """The reservations within the cap, as in `TakeRight.reserved`."""
     cap: int | None = None
     other_terms: tuple[str, ...] = ()
     """The product's other prices in the same units. All remaining seats count against `cap`."""

@@ -2,7 +2,8 @@
 
 A checkout that is subject to a quota needs a *quota claim*, a record that adds its seats to the
 counter. Quota claims are replicated state, so each counter covers the whole pool regardless of
-which servers grant the seats. `core.rules.quota` changes them.
+which servers grant the seats. `core.admission` decides whether a claim fits, and
+`core.rules.quota` changes them.
 
 Quotas also enforce product versions. Suppose that a feature has 10 seats for version 2025 and 5 for
 version 2026. An application of version 2025 can use any seat, so it needs no quota claim for its
@@ -20,15 +21,14 @@ the product's own seats against its cap and its limits.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from enum import Enum
 
-from licraft.core.leveling import MAX_GROUP_MEMBERS, LevelGroup, group_charge, seats_left_in_table
+from licraft.core.leveling import LevelGroup, group_charge
 from licraft.core.license_terms import SeatsByTerms, take_seats
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import SeatsByVersion, count_too_old_versions
-from licraft.core.state_version import LATEST_STATE_VERSION, added_in_version
+from licraft.core.state_version import added_in_version
 
 SHARE_PREFIX = "share "
 """Starts the claim ID of a share. No checkout ID and no feature name contains a space."""
@@ -47,28 +47,6 @@ def unreserved_counter(feature: str) -> str:
 def group_shares_key(feature: str) -> str:
     """Return the key whose `share_counter` counts the shares of groups that pay with `feature`."""
     return f" groups {feature}"
-
-
-class ProductQuotaKind(Enum):
-    """What limits the seats of a product."""
-
-    LIMIT = "limit"
-    CAP = "cap"
-    RESERVED = "reserved"
-    """The part of the cap that is not reserved for others."""
-    TABLE = "table"
-    """The last step of a price table, for a group whose seats are added up."""
-    MEMBERS = "members"
-
-
-@dataclass(frozen=True, slots=True)
-class ProductQuota:
-    """A quota that allows `most` seats of a product, and has `room` for that many more."""
-
-    kind: ProductQuotaKind
-    key: str
-    most: int
-    room: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -178,7 +156,7 @@ class QuotaState:
         """
         known = self.held.pop(id, None)
         if known is not None:
-            self._adjust_counters(known, -1)
+            self.adjust_counters(known, -1)
             right = QuotaClaim(
                 tuple(dict.fromkeys(known.servers + right.servers)),
                 known.feature,
@@ -190,14 +168,14 @@ class QuotaState:
                 known.proved_terms or right.proved_terms,
                 _merge_products(known, right),
             )
-        self._adjust_counters(right, 1)
+        self.adjust_counters(right, 1)
         self.held[id] = right
 
     def remove_claim(self, id: str) -> None:
         """Remove a checkout's quota claim, and subtract its seats from the quota counters."""
         right = self.held.pop(id, None)
         if right is not None:
-            self._adjust_counters(right, -1)
+            self.adjust_counters(right, -1)
 
     def merge_claims(self, id: str, other: str) -> None:
         """Merge the quota claim of checkout `other` into the quota claim of checkout `id`."""
@@ -206,7 +184,7 @@ class QuotaState:
             return
         right = self.held.get(id)
         if right is not None:
-            self._adjust_counters(more, -1)
+            self.adjust_counters(more, -1)
             self.remove_claim(id)
             more = QuotaClaim(
                 right.servers,
@@ -219,7 +197,7 @@ class QuotaState:
                 right.proved_terms + more.proved_terms,
                 _add_products(right.product, more.product),
             )
-            self._adjust_counters(more, 1)
+            self.adjust_counters(more, 1)
         self.held[id] = more
 
     def shrink_claim(self, id: str, count: int, product: Product | None = None) -> None:
@@ -251,42 +229,6 @@ class QuotaState:
             self.held[id] = replace(right, servers=left)
         else:
             self.remove_claim(id)
-
-    def find_exceeded_quota(
-        self,
-        count: int,
-        in_service: int,
-        keys: Iterable[str],
-        limits: Iterable[tuple[str, int]],
-        reserved: Iterable[tuple[str, int]],
-        state_version: int = LATEST_STATE_VERSION,
-    ) -> str:
-        """Return the key of a quota that `count` more seats would exceed, or "" if they fit.
-
-        There are two kinds of quota. `limits` gives the maximum number of seats for each limited
-        counter. `reserved` gives the seats reserved for each user group, and ends with an entry of
-        0 seats for all other users.
-
-        A group can always use its own reservation. Beyond that, it competes with everyone else for
-        the unreserved seats: `in_service` minus all reservations.
-
-        `state_version`, the pool's state format version, selects the rules, so that servers of
-        different releases reach the same result.
-        """
-        for key, most in limits:
-            if self.counts.get(key, 0) + count > most:
-                return key
-        left, common, last, asks_common = in_service, 0, "", state_version < 3
-        for key, seats in reserved:
-            own = min(seats, left)
-            left -= own
-            used = self.counts.get(key, 0)
-            if key in keys:
-                used += count
-                asks_common = asks_common or used > own
-            common += max(0, used - own)
-            last = key
-        return last if asks_common and common > left else ""
 
     def is_member_at(self, id: str, server: str) -> bool:
         """Return whether a group pays for the leveled checkout `id` on `server`."""
@@ -345,35 +287,6 @@ class QuotaState:
         by_terms = self.products.get(f"{demand.claim.feature} {feature}", {})
         return sum(seats for terms, seats in by_terms.items() if terms not in demand.other_terms)
 
-    def iter_product_quotas(
-        self, feature: str, demand: ProductDemand, old_id: str = ""
-    ) -> Iterator[ProductQuota]:
-        """Yield the quotas of a product that is paid with `feature`.
-
-        The seats of the checkout `old_id` count as free.
-        """
-        new, claim = demand.claim, self.held.get(old_id)
-        old = claim.product if claim and claim.feature == feature else None
-        freed = old.seats if old and old.feature == new.feature else 0
-        for key, most in demand.limits:
-            room = most - self.counts.get(key, 0) + (freed if old and key in old.keys else 0)
-            yield ProductQuota(ProductQuotaKind.LIMIT, key, most, room)
-        if (cap := demand.cap) is not None:
-            freed = 0 if old is None or old.terms in demand.other_terms else freed
-            room = cap - self.count_capped_seats(feature, demand) + freed
-            yield ProductQuota(ProductQuotaKind.CAP, f"{new.feature}/cap {new.terms}", cap, room)
-            if demand.reserved:
-                idle = self.idle_reserved_seats(cap, max(0, room), demand.reserved)
-                room -= sum(seats for key, seats in idle.items() if key not in new.keys)
-                yield ProductQuota(ProductQuotaKind.RESERVED, new.keys[-1], cap, room)
-        if new.group in self.groups:
-            members = self.list_members(new.group, old_id)
-            key = f"{new.feature}/group {new.group}"
-            if len(members) >= MAX_GROUP_MEMBERS:
-                yield ProductQuota(ProductQuotaKind.MEMBERS, key, MAX_GROUP_MEMBERS, 0)
-            elif new.add_up and (left := seats_left_in_table(new, members.values())) is not None:
-                yield ProductQuota(ProductQuotaKind.TABLE, key, new.add_up[-1][0], left)
-
     def count_newer_version_seats(self, feature: str, versions: SeatsByVersion, place: int) -> int:
         """Count the seats in use by applications that need `versions[place]` or a later version.
 
@@ -384,55 +297,6 @@ class QuotaState:
             count
             for version, count in held.items()
             if count_too_old_versions(versions, version) >= place
-        )
-
-    def find_version_shortage(
-        self, feature: str, versions: SeatsByVersion, version: str, count: int
-    ) -> int:
-        """Check whether enough seats are left for `count` more users of a product version.
-
-        `versions` lists the licensed versions and their seats, oldest first. A seat can serve its
-        own version or any older one. Return 0 if enough seats are left for `version`. Otherwise
-        return an index `i` such that `versions[i:]` together have too few seats left.
-        """
-        for place in range(count_too_old_versions(versions, version), 0, -1):
-            there = sum(seats for _, seats in versions[place:])
-            if self.count_newer_version_seats(feature, versions, place) + count > there:
-                return place
-        return 0
-
-    def count_blocking_reserved_seats(
-        self,
-        feature: str,
-        versions: SeatsByVersion,
-        version: str,
-        count: int,
-        newer: Iterable[tuple[str, int]],
-        keys: Iterable[str],
-        state_version: int = LATEST_STATE_VERSION,
-    ) -> int:
-        """Return how many unused seats a checkout cannot get because other groups reserved them.
-
-        The checkout asks for `count` seats of the product version `version`. Return 0 if
-        reservations do not block the checkout. A user group can always use its own reservation.
-
-        `newer` lists the reservations on seats that are licensed for `version` or later. If there
-        are too few seats for all of them, the ones listed first take precedence.
-        """
-        left = sum(seats for _, seats in versions[count_too_old_versions(versions, version) :])
-        kept = 0
-        for key, seats in newer:
-            own = min(seats, left) if state_version >= 3 else seats
-            left -= own
-            idle = own - self.counts.get(key, 0)
-            if key not in keys:
-                kept += max(0, idle)
-            elif state_version >= 3 and count <= idle:
-                return 0
-        return (
-            kept
-            if kept and self.find_version_shortage(feature, versions, version, count + kept)
-            else 0
         )
 
     def idle_reserved_seats(
@@ -451,7 +315,22 @@ class QuotaState:
             unused -= found[key]
         return found
 
-    def _adjust_counters(self, right: QuotaClaim, sign: int) -> None:
+    def copy_counters(self, feature: str, keys: Iterable[str], product: str) -> QuotaState:
+        """Return a copy of the counters of a feature, a product and `keys`, for a dry run."""
+        paid = f"{product} {feature}"
+        return QuotaState(
+            held=self.held,
+            counts={key: self.counts.get(key, 0) for key in keys},
+            versions={feature: dict(self.versions.get(feature, {}))},
+            proofs={feature: self.proofs.get(feature, 0)},
+            terms={feature: dict(self.terms.get(feature, {}))},
+            proved_terms={feature: dict(self.proved_terms.get(feature, {}))},
+            products={paid: dict(self.products.get(paid, {}))},
+            groups=self.groups,
+        )
+
+    def adjust_counters(self, right: QuotaClaim, sign: int) -> None:
+        """Add a claim's seats to the counters, or subtract them if `sign` is -1."""
         count = sign * right.count
         for key in right.keys:
             _add_to_counter(self.counts, key, count)

@@ -21,7 +21,7 @@ from licraft.core.ldap_groups import LdapState
 from licraft.core.license import NO_LICENSE, LicenseFile
 from licraft.core.named_users import NamedUserList
 from licraft.core.policy import NO_POLICY, PolicyFile
-from licraft.core.pool_held_seats import Booking, PoolHeldSeats
+from licraft.core.pool_held_seats import Booking, PoolHeldSeats, booked_seats_id, job_of_checkout
 from licraft.core.prices import ProductUse
 from licraft.core.quota import QuotaState
 from licraft.core.sites import SeatDemand, Site
@@ -360,6 +360,15 @@ class PoolState:
     def contact_for(self, feature: str) -> str:
         """Return whom users should contact about `feature`, or "" if no contact is set."""
         return self.contacts.get(feature) or self.contacts.get("", "")
+
+    def find_lending_entry(self, step: str) -> str:
+        """Return the ID of the booked seats that a job step has checked out from, or ""."""
+        job = job_of_checkout(step)
+        for feature in self.bookings[job].features if job in self.bookings else ():
+            booked = self.kept.get(id := booked_seats_id(job, feature))
+            if booked is not None and step in booked.lent:
+                return id
+        return ""
 
     def reclaimable_servers(self) -> list[str]:
         """Return the names of the servers whose seats peers may take, in priority order."""

@@ -162,9 +162,6 @@ class ClientComponents:
         events, denials = activity.stream, activity.denials
         grants, moves, borrower = seats.grants, seats.moves, seats.borrower
         self.responses = responses = ResponseBuilder(name, lease, license_manager)
-        self.job_steps = job_steps = JobStepManager(context, grants, responses)
-        # The seats of a finished job step return to its booking.
-        grants.return_to_booking = job_steps.return_to_booking
         self.proof_signer = proof_signer = ProofSigner(context, lambda: license_manager.vendor_keys)
         self.codes = codes = CodeSelector(replicated, license_manager, proof_signer)
         self.access_rules = rules = PolicyEvaluator(replicated, lambda: license_manager.terms)
@@ -173,6 +170,9 @@ class ClientComponents:
         self.quotas = quotas = QuotaClaimer(
             context, grants, rules, responses, proof_signer, codes, license_manager
         )
+        self.job_steps = job_steps = JobStepManager(context, grants, responses, quotas)
+        # The seats of a finished job step return to its booking.
+        grants.return_to_booking = job_steps.return_to_booking
         # A checkout that a share covers needs its own quota claim before it moves.
         grants.before_handover = quotas.claim_before_handover
         moves.may_move = quotas.can_compute_claims

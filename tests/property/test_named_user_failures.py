@@ -14,11 +14,11 @@ from support.mutants import Mutant, assert_killed_by_a_seed
 from support.named_users import install, request_for, sign
 from support.profiles import examples
 
+from licraft.core import named_places
 from licraft.core.named_user_commands import AssignUser, RemoveUser
 from licraft.core.rules import named_users as rules
 from licraft.schema.checkouts import Authorization
 from licraft.schema.problems import Problem
-from licraft.server.checkout import named_users
 from licraft.server.checkout.termination import CheckoutTerminator
 from licraft.testing import InProcessPool, run_virtual
 
@@ -126,7 +126,7 @@ MUTANTS = [
     ),
     Mutant(
         "seats are granted before the place is committed",
-        {(named_users, "is_first_use"): lambda state, feature, user: False},
+        {(named_places, "is_recorded"): lambda names, request: True},
     ),
 ]
 

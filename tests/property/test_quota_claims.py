@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 from hypothesis import given
 from hypothesis import strategies as st
 
+from licraft.core.admission import find_shortage
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.apply import apply
 from licraft.core.commands import EndRights, LogEntry, NoteRights, TakeRight
@@ -93,6 +94,5 @@ def check(state: PoolState, held: dict[str, tuple[str, int]]):
     for user, seats in kept.items():
         if seats > 0 and has[user] + seats <= 4:
             demand = POLICY.quota_demand("cad", PolicyClient(user), TODAY)
-            assert not state.rights.find_exceeded_quota(
-                seats, SEATS, demand.keys, demand.limits, demand.reserved
-            ), (user, has)
+            claim = TakeRight("", "", "cad", seats, 0, demand.keys, demand.limits, demand.reserved)
+            assert find_shortage(state, claim) is None, (user, has)

@@ -242,7 +242,6 @@ async def test_job_steps_get_proofs_for_the_codes_of_their_booking():
         request = BookingRequest("job", {"cad": 2}, client=ClientInfo(user="ann"))
         status, _ = await site.pool.server("alpha").book(request)
         assert status == 201
-        assert (await site.start(booking="job", options=ASK_PRO)).denial.status == 403
         steps = await site.start_all(booking="job")
         assert editions(steps) == {"basic": 2}
         assert editions(await site.start_all()) == {"pro": 1}

@@ -170,9 +170,7 @@ async def test_groups_that_outlast_the_customers_units_give_new_members_no_proof
         assert not all([await is_proved(pool, make_request(user)) for user in ("ann", "bob")])
 
 
-@pytest.mark.parametrize(
-    ("cost", "cap", "expected"), [(1, None, False), (25, 1, False), (25, 2, True)]
-)
+@pytest.mark.parametrize(("cost", "cap", "expected"), [(1, None, 3), (25, 1, 1), (25, 2, 2)])
 async def test_a_job_step_gets_a_proof_only_within_the_vendors_price_and_cap(
     pool, cost, cap, expected
 ):
@@ -185,7 +183,8 @@ async def test_a_job_step_gets_a_proof_only_within_the_vendors_price_and_cap(
         )
         owner = ClientInfo("prolog", "ann", "control")
         await pool.server("beta").book(BookingRequest("4711", {"sim": 2}, 3600.0, client=owner))
-        assert await is_proved(pool, make_request(booking="4711")) == expected
+        proved = [await is_proved(pool, make_request(booking="4711")) for _ in range(5)]
+        assert sum(proved) == expected
 
 
 async def test_the_customers_copy_of_a_price_does_not_raise_the_cap_for_proofs(pool):
@@ -199,10 +198,10 @@ async def test_the_customers_copy_of_a_price_does_not_raise_the_cap_for_proofs(p
 
 
 @pytest.mark.parametrize("is_vendors", [True, False])
-async def test_an_offline_seat_keeps_its_old_price_only_if_that_was_the_vendors(pool, is_vendors):
+async def test_an_offline_seat_is_not_extended_at_its_old_price(pool, is_vendors):
     async with pool:
         bought, sim = units(pool, pool.key, 100), price(pool, pool.key, 25)
         await install(pool, bought, price(pool, pool.key if is_vendors else CUSTOMER, 1))
         seat = await take_offline(pool)
         await install(pool, bought, sim)
-        assert shows_code(await renew_offline(pool, seat), sim) == is_vendors
+        assert "they cost 25 units now, and hold 1" in (await renew_offline(pool, seat)).detail

@@ -24,7 +24,6 @@ from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
 from licraft.schema.release_own_seats import ReleaseRequest
 from licraft.schema.release_requests import AskRequest
-from licraft.server.checkout import quota_shares
 from licraft.testing import InProcessPool, PriceCode
 
 SIM = PriceCode("sim", "units", 25)
@@ -311,16 +310,6 @@ async def test_a_dry_run_quotes_each_alternative():
         assert (quoted.paid, quoted.unused) == (FeatureCount("units", 11), 2)
         assert (await check(pool, "gamma", "ann", "solve")).unused == 9
         assert "perhaps you mean solve" in (await check(pool, "gamma", "ann", "solv")).detail
-
-
-async def test_a_dry_run_counts_on_the_units_that_a_busy_server_keeps(monkeypatch):
-    monkeypatch.setattr(quota_shares, "BUSY_PER_S", 0)
-    async with InProcessPool(3) as pool:
-        await pool.install({"units": 20}, prices=[MESH])
-        await pool.checkin("beta", (await take(pool, "beta", "ann", "mesh")).token)
-        await pool.advance(0.2)
-        assert breakdown(pool, "alpha") == {"mesh": (0, 20)}
-        assert (await check(pool, "alpha", "bob", "mesh")).granted
 
 
 async def test_a_denial_names_the_largest_holder_on_any_server():

@@ -515,6 +515,12 @@ async def test_an_idle_share_is_recalled_for_a_request_that_needs_its_units(pool
         assert pool.now() - began_s < 1.0
 
 
+async def test_a_dry_run_counts_on_the_units_of_an_idle_share(pool):
+    async with pool:
+        await release(pool, await take_covered(pool))
+        assert (await pool.server("alpha").check("mesh", 1, "", "bob", "ws1")).granted
+
+
 async def test_a_recall_leaves_the_units_of_a_covered_checkout_with_its_group(pool):
     async with pool:
         seat = await take_covered(pool)
@@ -765,7 +771,10 @@ async def test_a_booking_holds_units_and_caps_for_its_steps(pool):
         ]
         assert [(step.feature, step.paid.count) for step in steps] == [("mesh", 21), ("solve", 8)]
         assert (await ask(pool, "mesh", booking="4711")).code == "no_seats"
-        assert "leave 4 of the 8 units" in (await ask(pool, "solve", 4, booking="4711")).detail
+        assert (
+            "it needs 8 units, and 8 of the 12"
+            in (await ask(pool, "solve", 4, booking="4711")).detail
+        )
         await lose(pool, "beta")
         for step in steps:
             await renew(pool, "gamma", step)

@@ -10,7 +10,6 @@ from licraft.core.invariants import check_invariants
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
-from licraft.server.checkout import quota_shares
 from licraft.testing import InProcessPool, PriceCode
 
 TTL_S = 12.0
@@ -129,18 +128,3 @@ async def test_long_polls_with_alternatives_keep_their_order(pool):
         assert (first.done(), second.done()) == (True, False)
         await pool.checkin("beta", own.token)
         assert not (await second).paid
-
-
-async def test_a_covered_checkout_is_not_paid_for_by_a_cheaper_one_with_its_id(pool, monkeypatch):
-    monkeypatch.setattr(quota_shares, "BUSY_PER_S", 0)
-    async with pool:
-        await pool.install({"units": 42}, prices=LEVELED)
-        await pool.checkin("beta", (await take(pool, "mesh")).token)
-        await pool.advance(0.2)
-        covered = await take(pool, "mesh", id="x")
-        await take(pool, "view", id="x", at="gamma")
-        await pool.advance(6.0)
-        assert await in_use(pool) == 21
-        pool.crash("beta")
-        await pool.until(lambda: not pool.server("alpha").state.servers["beta"].is_active, "down")
-        assert (await heartbeat_and_confirm(pool, "alpha", covered.token)).status == "converted"

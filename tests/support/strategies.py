@@ -79,7 +79,7 @@ from licraft.core.commands import (
     TakeRight,
 )
 from licraft.core.license import LicenseCode, LicenseFile
-from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser
+from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
 from licraft.core.policy import PolicyFile
 from licraft.core.rules import RULES
 from licraft.core.site_commands import AcceptLease
@@ -236,7 +236,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     **{kind: st.builds(kind) for kind in (StageLdapChanges, SyncLdapGroups, FailLdapSync)},
     **{kind: st.builds(kind) for kind in (KeepSeats, ExtendKept, EndKept, PlanBooking)},
     **{kind: st.builds(kind) for kind in (KeepBooking, ChangeBooking, EndBooking)},
-    **{kind: st.builds(kind) for kind in (LendBooked, ReturnBooked)},
+    **{kind: st.builds(kind) for kind in (LendBooked, ReturnBooked, TakePlaces)},
     **{kind: st.builds(kind, texts, texts) for kind in (AssignUser, RecordFirstUse, RemoveUser)},
     **{kind: st.builds(kind) for kind in RULES if kind.__module__.endswith(".site_commands")},
     AcceptLease: st.builds(

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 
+from licraft.core import admission
 from licraft.core.command_outcomes import (
     DONE,
     NO_EFFECT,
@@ -25,8 +26,10 @@ from licraft.core.commands import (
     LendBooked,
     PlanBooking,
     ReturnBooked,
+    TakeRight,
 )
-from licraft.core.events import AllocationsChanged, CheckoutMoved, Event
+from licraft.core.events import AllocationsChanged, CheckoutMoved, Event, QuotasChanged
+from licraft.core.hold_periods import judge_booking_change
 from licraft.core.license import CodeStatus
 from licraft.core.license_terms import drop_seats
 from licraft.core.pool_held_seats import (
@@ -43,6 +46,7 @@ from licraft.core.pool_held_seats import (
 )
 from licraft.core.prices import requested_feature
 from licraft.core.rules.checkout_moves import MAX_MOVE_HISTORY, record_checkout_move
+from licraft.core.rules.job_steps import claim_for_step, release_step
 from licraft.core.rules.pool_held_seats import (
     free_held_seats,
     hold_checkout_seats,
@@ -124,7 +128,8 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
     if not _has_seats_to_book(state, server, command):
         return NO_EFFECT
     parts = {name: state.kept[booked_seats_id(command.job, name)] for name in before}
-    if _would_take_seats_in_use(parts, features):
+    is_excess = state.version >= admission.SINCE and judge_booking_change(state, command)
+    if is_excess or _would_take_seats_in_use(parts, features):
         return refused_outcome(DenialCode.NO_SEATS)
     if would_exceed_pool_held_limits(state, server, len(coming)):
         return refused_outcome(DenialCode.OVERLOADED)
@@ -173,8 +178,10 @@ def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> C
                 theirs = replace(
                     right.shrunk_to(seats.count, seats.product), servers=(seats.server,)
                 )
+                own = state.rights.held.get(step) if state.version >= admission.SINCE else None
                 state.rights.add_claim(step, theirs)
-                right = replace(right, terms=drop_seats(right.terms, seats.count))
+                if own is None or not own.terms:
+                    right = replace(right, terms=drop_seats(right.terms, seats.count))
     return CommandOutcome(CommandEffect.DONE, freed)
 
 
@@ -182,23 +189,26 @@ def end_booking(state: PoolState, command: EndBooking, events: list[Event]) -> C
 def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]) -> CommandOutcome:
     """Move seats from a job's booking to the requesting server, for one of the job's steps."""
     job, name = job_of_checkout(command.id), requested_feature(command.feature, command.product)
-    kept, booking = state.kept.get(booked_seats_id(job, name)), state.bookings.get(job)
+    claim = command.claim if state.version >= admission.SINCE else None
+    kept = state.kept.get(claim.instead_of if claim else booked_seats_id(job, name))
+    booking = state.bookings.get(job)
     server, seats = state.servers.get(command.server), state.table.features.get(command.feature)
     if kept is None or seats is None or server is None or not server.may_grant:
         return NO_EFFECT
     if booking is None or not command.id.startswith(job_step_checkout_id(job, booking, "")):
         return NO_EFFECT
-    parts = [state.kept[booked_seats_id(job, feature)] for feature in booking.features]
-    if any(command.id in part.lent for part in parts) or state.time_s >= kept.until_s:
+    if state.find_lending_entry(command.id) or state.time_s >= kept.until_s:
         return NO_EFFECT
-    if seats.excess_seats or seats.status is not CodeStatus.VALID:
+    if seats.status is not CodeStatus.VALID or (seats.excess_seats and claim is None):
         return refused_outcome(DenialCode.NOT_LICENSED)
-    if kept.feature != command.feature or not kept.can_lend(command.count, command.product):
+    fits = _is_claim_of(command, claim) if claim else kept.can_lend(command.count, command.product)
+    if kept.feature != command.feature or not fits:
         return refused_outcome(DenialCode.NO_SEATS, kept.idle_count)
+    step = JobStepSeats(server.name, command.count, command.client, command.product)
+    if claim is not None and (outcome := claim_for_step(state, claim, step)) is not DONE:
+        return outcome
     seats.move_from_pool_held(command.count, server.name)
-    kept.lent[command.id] = JobStepSeats(
-        server.name, command.count, command.client, command.product
-    )
+    kept.lent[command.id] = step
     for other in state.servers.values():
         if command.id in other.gone:  # Redirect this step's old tokens to the new server.
             other.gone[command.id] = (server.name, state.index)
@@ -219,12 +229,23 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
     return CommandOutcome(CommandEffect.DONE, command.count)
 
 
+def _is_claim_of(step: LendBooked, claim: TakeRight) -> bool:
+    """Return whether a claim is for a step's seats, out of its job's booked product or units."""
+    names = step.feature, requested_feature(step.feature, step.product)
+    return (
+        (claim.id, claim.feature, claim.count) == (step.id, step.feature, step.count)
+        and step.count >= (0 if step.product else 1)
+        and claim.instead_of in (booked_seats_id(job_of_checkout(step.id), name) for name in names)
+    )
+
+
 @rule_for(ReturnBooked)
 def return_booked_seats(
     state: PoolState, command: ReturnBooked, events: list[Event]
 ) -> CommandOutcome:
     """Return the seats of a finished job step to the job's booking."""
-    kept = state.kept.get(booked_seats_id(job_of_checkout(command.id), command.feature))
+    part = booked_seats_id(job_of_checkout(command.id), command.feature)
+    kept = state.kept.get(part)
     server, seats = (
         state.servers.get(command.server),
         state.table.features.get(kept.feature) if kept else None,
@@ -236,7 +257,8 @@ def return_booked_seats(
         return NO_EFFECT
     if len(server.gone) >= MAX_MOVE_HISTORY:
         return refused_outcome(DenialCode.OVERLOADED)
-    del kept.lent[command.id]
+    if keys := release_step(state, part, command.id):
+        events.append(QuotasChanged(keys))
     move_checkout_to_pool(
         state, seats, server, command.id, lent.count, lent.client, lent.product, events
     )
@@ -245,12 +267,12 @@ def return_booked_seats(
 
 def reclaim_job_step_seats(state: PoolState, server: str) -> None:
     """Return to their bookings the seats that job steps had checked out at a failed server."""
-    for kept in state.kept.values():
+    for part, kept in state.kept.items():
         seats = state.table.features.get(kept.feature)
         for id, lent in list(kept.lent.items()):
             if lent.server == server and seats is not None:
                 left = min(lent.count, seats.allocations.get(server, 0))
-                del kept.lent[id]
+                release_step(state, part, id)
                 kept.count -= lent.count - left
                 seats.move_to_pool_held(server, left)
 

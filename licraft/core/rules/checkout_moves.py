@@ -147,9 +147,10 @@ def _move_checkout(
         )
     move_claim(state, seats, command.id, command.count, issuer.name, server.name)
     name = requested_feature(command.feature, product)
-    booked = state.kept.get(booked_seats_id(job_of_checkout(command.id), name))
-    if booked is not None and command.id in booked.lent:
-        booked.lent[command.id].server = server.name
+    for booked_as in (name, command.feature):
+        booked = state.kept.get(booked_seats_id(job_of_checkout(command.id), booked_as))
+        if booked is not None and command.id in booked.lent:
+            booked.lent[command.id].server = server.name
     record_checkout_move(state, command.id, issuer, server, adopted=isinstance(command, Adopt))
     # Emit the move first, so that its seats are not granted to a waiting request.
     events += (_make_checkout_moved_event(command), AllocationsChanged(command.feature))

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from math import ceil
 
+from licraft.core import named_places
 from licraft.core.command_outcomes import DONE, CommandOutcome, DenialCode, refused_outcome
 from licraft.core.events import Event
-from licraft.core.license import CodeStatus, license_code_statuses
-from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser
+from licraft.core.license import CodeStatus, LicenseCode, license_code_statuses
+from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
 from licraft.core.named_users import (
-    MAX_NAMED_USERS,
     NamedUser,
     NamedUserList,
     is_valid_user_key,
@@ -30,7 +30,7 @@ def assign_user(state: PoolState, command: AssignUser, events: list[Event]) -> C
             # The user goes to the end of the list, so that nobody else is suspended instead.
             del names.users[command.user]
             names.users[command.user] = replace(user, free_at_s=0)
-            _update_suspensions(names)
+            named_places.redistribute_places(names)
     return outcome
 
 
@@ -50,6 +50,22 @@ def record_first_use(
         names.users[command.user] = replace(
             user, first_used_s=now_s, reassign_at_s=now_s + names.reassign_s
         )
+    return DONE
+
+
+@rule_for(TakePlaces)
+def take_places(state: PoolState, command: TakePlaces, events: list[Event]) -> CommandOutcome:
+    """Take the places for every feature of a request, if all of them have room."""
+    requests = {request.feature: request for request in command.requests}.values()
+    for request in requests:
+        names = state.named_users.get(request.feature)
+        if names is None or not names.limit or not is_valid_user_key(request.user):
+            return refused_outcome(DenialCode.NOT_LICENSED)
+        if not named_places.has_room(names, request):
+            return refused_outcome(DenialCode.NOT_LICENSED, names.taken)
+    for request in requests:
+        record_first_use(state, RecordFirstUse(request.feature, request.user), events)
+        named_places.take_places(state.named_users[request.feature], request)
     return DONE
 
 
@@ -81,7 +97,7 @@ def remove_user(state: PoolState, command: RemoveUser, events: list[Event]) -> C
         free_at_s = max(user.reassign_at_s, state.time_s + _longest_hold_s(state))
         names.users[command.user] = replace(user, free_at_s=free_at_s, is_suspended=False)
         state.named_users_due_s = min(state.named_users_due_s or free_at_s, free_at_s)
-    _update_suspensions(names)
+    named_places.redistribute_places(names)
     return DONE
 
 
@@ -106,6 +122,7 @@ def free_due_places(state: PoolState) -> None:
             holding[holder] = max(holding.get(holder, 0), kept.free_s)
     due = []
     for feature, names in state.named_users.items():
+        listed = len(names.users)
         for name, user in [each for each in names.users.items() if each[1].is_removed]:
             if user.free_at_s > now_s:
                 due.append(user.free_at_s)
@@ -113,30 +130,26 @@ def free_due_places(state: PoolState) -> None:
                 due.append(now_s + _longest_hold_s(state))  # The seats may be returned early.
             else:
                 del names.users[name]
+        if names.classes and len(names.users) < listed:
+            named_places.redistribute_places(names)
     state.named_users_due_s = min(due, default=0)
 
 
 def sync_lists_with_license(state: PoolState) -> None:
     """Update the number of places and the waiting time of each list from today's valid codes."""
     lists, codes = state.named_users, state.license.codes
-    for names in lists.values():
-        names.limit = names.reassign_s = 0
+    valid: dict[str, list[LicenseCode]] = {}
     if any(code.named_users for code in codes):
         which = (state.pool, state.pool_day, state.pool_key, state.version)
         for code, status in zip(codes, license_code_statuses(state.license, *which), strict=True):
             if code.named_users and status is CodeStatus.VALID:
-                names = lists.setdefault(code.feature, NamedUserList())
-                names.limit = min(names.limit + code.named_users, MAX_NAMED_USERS)
-                names.reassign_s = max(names.reassign_s, code.reassign_s)
+                lists.setdefault(code.feature, NamedUserList())
+                valid.setdefault(code.feature, []).append(code)
     for feature, names in list(lists.items()):
-        _update_suspensions(names)
+        classes = named_places.list_classes(valid.get(feature, ()))
+        names.limit = named_places.count_places(classes)
+        names.reassign_s = max([0, *(code.reassign_s for code in valid.get(feature, ()))])
+        names.classes = classes if state.version >= TakePlaces.SINCE else ()
+        named_places.redistribute_places(names)
         if not (names.limit or names.users):
             del lists[feature]
-
-
-def _update_suspensions(names: NamedUserList) -> None:
-    """Suspend the users who came last if the list is too long, and reinstate all others."""
-    current = (each for each in names.users.items() if not each[1].is_removed)
-    for position, (name, user) in enumerate(current):
-        if user.is_suspended != (is_over := 0 < names.limit <= position):
-            names.users[name] = replace(user, is_suspended=is_over)

@@ -8,6 +8,7 @@ crashes in between learns about the move when it restarts.
 
 from __future__ import annotations
 
+from licraft.core import admission
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import (
@@ -20,10 +21,13 @@ from licraft.core.command_outcomes import (
 )
 from licraft.core.commands import EndKept, ExtendKept, KeepSeats
 from licraft.core.events import AllocationsChanged, CheckoutMoved, Event, PoolHeldChanged
+from licraft.core.hold_periods import check_offline_limit, judge_period
 from licraft.core.license_terms import parse_terms
+from licraft.core.named_user_commands import TakePlaces
 from licraft.core.pool_held_seats import (
     MAX_POOL_HELD,
     HoldEndReason,
+    HoldLimits,
     HoldPurpose,
     PoolHeldSeats,
     is_step_checkout,
@@ -31,6 +35,8 @@ from licraft.core.pool_held_seats import (
 from licraft.core.prices import Product
 from licraft.core.rules import seat_borrowing
 from licraft.core.rules.checkout_moves import MAX_MOVE_HISTORY, record_checkout_move
+from licraft.core.rules.job_steps import trim_booked_terms
+from licraft.core.rules.named_users import take_places
 from licraft.core.rules.quota import move_claim
 from licraft.core.rules.registry import rule_for
 from licraft.core.state import PoolState, ServerState
@@ -55,18 +61,6 @@ def start_offline_checkout(
         return NO_EFFECT
     if would_exceed_pool_held_limits(state, server, 1):
         return refused_outcome(DenialCode.OVERLOADED)
-    if command.most is not None:
-        others = [kept for kept in state.kept.values() if kept.group == command.group]
-        alike, count = [k.count for k in others if k.feature == command.feature], command.count
-        if command.limits_product:
-            name, count = product[:2] if product else (command.feature, count)
-            alike = [
-                k.requested_count
-                for k in others
-                if k.requested_feature == name and not k.written_off
-            ]
-        if sum(alike) + count > command.most:
-            return refused_outcome(DenialCode.LIMIT_REACHED, sum(alike))
     kept = PoolHeldSeats(
         HoldPurpose.OFFLINE,
         command.feature,
@@ -80,6 +74,14 @@ def start_offline_checkout(
         vendor=command.vendor,
         product=product,
     )
+    if shortage := check_offline_limit(
+        state, kept, HoldLimits(command.most, command.limits_product)
+    ):
+        return refused_outcome(DenialCode.LIMIT_REACHED, shortage.used)
+    until_s = _admit_period(state, command, kept, events)
+    if isinstance(until_s, CommandOutcome):
+        return until_s
+    kept.until_s, kept.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
     hold_checkout_seats(state, seats, server, command.id, kept, command.id, events)
     return DONE
 
@@ -98,10 +100,27 @@ def extend_offline_checkout(
     if state.time_s >= kept.free_s:
         return NO_EFFECT
     if command.until_s > kept.until_s:
-        kept.until_s = command.until_s
-        kept.free_s = _earliest_safe_release_time_s(state, command.until_s)
+        until_s = _admit_period(state, command, kept, events)
+        if isinstance(until_s, CommandOutcome):
+            return until_s
+        if until_s > kept.until_s:
+            kept.until_s, kept.free_s = until_s, _earliest_safe_release_time_s(state, until_s)
     kept.about = kept.about or command.about
     return DONE
+
+
+def _admit_period(
+    state: PoolState, command: KeepSeats | ExtendKept, kept: PoolHeldSeats, events: list[Event]
+) -> int | CommandOutcome:
+    """Return until when seats may be offline and take their named place, or return the refusal."""
+    limits = command.limits
+    if limits is None or state.version < admission.SINCE:
+        return command.until_s
+    until_s = judge_period(state, command.id, kept, command.until_s, limits)
+    if not isinstance(until_s, int):
+        return refused_outcome(DenialCode.LIMIT_REACHED, until_s.used)
+    outcome = take_places(state, TakePlaces((limits.place,) if limits.place else ()), events)
+    return until_s if outcome is DONE else outcome
 
 
 @rule_for(EndKept)
@@ -218,6 +237,7 @@ def shrink_held_seats(state: PoolState, id: str, count: int, events: list[Event]
     kept = state.kept[id]
     kept.count -= count
     state.rights.shrink_claim(id, kept.count, kept.product)
+    trim_booked_terms(state, id)
     _return_to_free_pool(state, kept.feature, count, events)
 
 

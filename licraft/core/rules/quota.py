@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
+from licraft.core.admission import Quota, QuotaKind, count_booked_terms, find_shortage
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import (
     DONE,
@@ -36,24 +37,27 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
     The command has no effect while the quota counters are being rebuilt, because they are
     incomplete until all servers have reported their existing checkouts.
     """
-    old = state.rights.held.get(command.instead_of)
-    if old is None:
-        return _try_claim(state, command, events)
-    # Ignore the claim being replaced during the check, but keep it until its checkout ends.
-    state.rights.remove_claim(command.instead_of)
-    if old.group:  # Its units stay with its group.
-        state.rights.add_claim(command.instead_of, replace(old, product=None))
+    rights, ids = state.rights, (command.instead_of, *command.also_instead_of)
+    replaced = {id: rights.held[id] for id in ids if id in rights.held}
+    # Ignore the claims being replaced during the check, but keep them until their checkouts end.
+    for id, old in replaced.items():
+        rights.remove_claim(id)
+        if old.group:  # Its units stay with its group.
+            rights.add_claim(id, replace(old, product=None))
     outcome = _try_claim(state, command, events)
-    if old.group:
-        state.rights.remove_claim(command.instead_of)
-    state.rights.add_claim(command.instead_of, old)
+    for id, old in replaced.items():
+        if old.group:
+            rights.remove_claim(id)
+        rights.add_claim(id, old)
     return outcome
 
 
 def _try_claim(state: PoolState, command: TakeRight, events: list[Event]) -> CommandOutcome:
-    if command.product is not None:
-        return _try_claim_product(state, command, command.product, events)
-    known = state.rights.held.get(command.id)
+    known, demand = state.rights.held.get(command.id), command.product
+    if command.feature not in state.table.features:
+        return NO_EFFECT
+    if demand is not None:
+        return _try_claim_product(state, command, demand, events)
     if known is not None and known.product is not None and known.feature != command.feature:
         return NO_EFFECT
     return _try_add_quota_claim(state, command)
@@ -63,20 +67,16 @@ def _try_claim_product(
     state: PoolState, command: TakeRight, demand: ProductDemand, events: list[Event]
 ) -> CommandOutcome:
     """Claim seats of a product together with their units, and join its group if it is leveled."""
-    rights, new, seats = state.rights, demand.claim, state.table.features.get(command.feature)
-    if seats is None or command.sequence != state.license.sequence or new.seats < 1:
-        return NO_EFFECT
+    new = demand.claim
     # Two checkouts must never share a claim for a product, or one of them would be free.
-    if command.id in rights.held or command.count < 0:
+    if command.id in state.rights.held or command.count < 0 or new.seats < 1:
         return NO_EFFECT
-    if (demand.cap is not None and seats.recounts_terms) or (new.keys and _is_recounting(state)):
-        return NO_EFFECT
-    for quota in rights.iter_product_quotas(command.feature, demand):
-        if quota.room < new.seats:
-            return refused_outcome(DenialCode.LIMIT_REACHED, quota.most - quota.room)
     if new.group:
         if (cost := leveling.find_join_cost(state, command, demand)) is None:
-            return refused_outcome(DenialCode.NO_SEATS)
+            alone = TakeRight("", "", command.feature, 0, state.rights.policy, (), (), ())
+            alone = replace(alone, sequence=command.sequence, product=demand)
+            outcome = judge_claim(state, alone, find_shortage(state, alone))
+            return refused_outcome(DenialCode.NO_SEATS) if outcome is DONE else outcome
         if cost != command.count:
             command = replace(command, count=cost)
     if not command.count:
@@ -87,43 +87,61 @@ def _try_claim_product(
     return outcome
 
 
+def judge_claim(state: PoolState, claim: TakeRight, shortage: Quota | None) -> CommandOutcome:
+    """Return the outcome for a claim: done if it fits, and no effect if that is not known yet."""
+    unknown = _find_unknown_quota(state, claim)
+    if unknown is not None and (shortage is None or shortage.kind >= unknown):
+        return NO_EFFECT
+    if shortage is None:
+        return DONE
+    is_limit = shortage.kind not in (QuotaKind.VERSION, QuotaKind.TERMS)
+    code = DenialCode.LIMIT_REACHED if is_limit else DenialCode.NO_SEATS
+    return refused_outcome(code, shortage.used)
+
+
+def _find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
+    """Return the first kind of quota whose limits are outdated or whose counters are incomplete."""
+    seats, known = state.table.features[claim.feature], state.rights.held.get(claim.id)
+    demand, is_outdated = claim.product, claim.sequence != state.license.sequence
+    if demand is not None and (
+        is_outdated
+        or (demand.cap is not None and seats.recounts_terms)
+        or (demand.claim.keys and _is_recounting(state))
+    ):
+        return QuotaKind.PRODUCT_LIMIT
+    adds_keys = claim.keys and not (known and known.keys)
+    if claim.policy != state.rights.policy or (adds_keys and _is_recounting(state)):
+        return QuotaKind.LIMIT
+    if claim.version is not None and seats.uncounted is not None:
+        return QuotaKind.VERSION
+    if claim.terms is not None and (is_outdated or seats.recounts_terms):
+        return QuotaKind.TERMS
+    return None
+
+
+def _drop_counted_parts(command: TakeRight, known: QuotaClaim | None) -> TakeRight:
+    """Return the part of a claim that the checkout's existing claim does not cover."""
+    is_counted = not command.keys or (known is not None and known.keys)
+    if is_counted and (command.limits or command.reserved):
+        command = replace(command, limits=(), reserved=())
+    if known is None:
+        return replace(command, terms=None) if is_step_checkout(command.id) else command
+    version = command.version if known.version is None else None
+    return replace(
+        command, version=version, proofs=None if known.proved else command.proofs, terms=None
+    )
+
+
 def _is_recounting(state: PoolState) -> bool:
     return any(s.name not in state.rights.noted and s.is_active for s in state.servers.values())
 
 
 def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome:
     rights, id, count = state.rights, command.id, command.count
-    seats = state.table.features.get(command.feature)
-    if rights.policy != command.policy or seats is None:
-        return NO_EFFECT
-    known = rights.held.get(id)
-    if command.keys and (known is None or not known.keys):
-        if _is_recounting(state):
-            return NO_EFFECT
-        lack = rights.find_exceeded_quota(
-            count, seats.deployed, command.keys, command.limits, command.reserved, state.version
-        )
-        if lack:
-            return refused_outcome(DenialCode.LIMIT_REACHED, rights.counts.get(lack, 0))
-    if command.version is not None and (known is None or known.version is None):
-        if seats.uncounted is not None:
-            return NO_EFFECT
-        asked = seats.feature, seats.versions, command.version, count
-        place = rights.find_version_shortage(*asked)
-        if place:
-            return refused_outcome(
-                DenialCode.NO_SEATS,
-                rights.count_newer_version_seats(seats.feature, seats.versions, place),
-            )
-        kept = rights.count_blocking_reserved_seats(
-            *asked, command.newer, command.keys, state.version
-        )
-        if kept:
-            return refused_outcome(DenialCode.LIMIT_REACHED, kept)
-    if command.proofs is not None and (known is None or not known.proved):
-        proved = rights.proofs.get(command.feature, 0)
-        if proved + count > command.proofs:
-            return refused_outcome(DenialCode.LIMIT_REACHED, proved)
+    seats, known = state.table.features[command.feature], rights.held.get(id)
+    new = _drop_counted_parts(command, known)
+    if (outcome := judge_claim(state, new, find_shortage(state, new, rights))) is not DONE:
+        return outcome
     # Offline seats are held by the pool, not by a server.
     is_for_license = command.proofs is not None or command.terms is not None
     server = "" if is_for_license and id in state.kept else command.server
@@ -203,7 +221,8 @@ def add_quota_claims_for_existing_checkouts(
             claim = QuotaClaim(("",), kept.feature, kept.count, keys, version, product=product)
         if id in terms_by_id:
             key, proved = terms_by_id[id]
-            terms: SeatsByTerms = ((key, rights.held.get(id, claim).count),)
+            own = kept.count - count_booked_terms(state, kept) if kept else 0
+            terms: SeatsByTerms = ((key, rights.held.get(id, claim).count - own),)
             claim = replace(claim, proved=proved, terms=terms, proved_terms=terms if proved else ())
         if joins:
             rights.add_member(id, claim)

@@ -9,7 +9,7 @@ or renewed its lease since then.
 
 from __future__ import annotations
 
-from licraft.core import flap_damping
+from licraft.core import admission, flap_damping
 from licraft.core.command_outcomes import DONE, NO_EFFECT, STALE, CommandOutcome
 from licraft.core.commands import Reclaim, RenewLease, ServerDown, ServerUp
 from licraft.core.events import AllocationsChanged, Event, ServerCameUp
@@ -131,8 +131,11 @@ def reclaim_server_seats(state: PoolState, command: Reclaim, events: list[Event]
         return NO_EFFECT
     server.reclaimed = True
     server.in_use, server.products = {}, ()
+    if state.version >= admission.SINCE:  # Bookings get their steps' license terms back first.
+        bookings.reclaim_job_step_seats(state, server.name)
     quota.release_server_quota_claims(state, server.name, events)
-    bookings.reclaim_job_step_seats(state, server.name)
+    if state.version < admission.SINCE:
+        bookings.reclaim_job_step_seats(state, server.name)
     events.append(command)
     for seats in state.table.features.values():
         if seats.retire_excess_seats(state.reclaimable_servers()):

@@ -62,7 +62,7 @@ class NamedUserHandlers:
             for name, user in names.users.items()
         ]
         return NamedUsersView(
-            feature, names.limit, len(users), names.reassign_s, users, state.index
+            feature, names.limit, names.taken, names.reassign_s, users, state.index
         )
 
     async def assign(self, feature: str, request: NamedUserRequest) -> NamedUserChange | Problem:
@@ -102,21 +102,21 @@ class NamedUserHandlers:
         status = names.users[name].status if name in names.users else "removed"
         free_at = _format_time(_find_free_times(state, feature).get(name, 0))
         return NamedUserChange(
-            feature, name, status, free_at, names.limit, len(names.users), state.index
+            feature, name, status, free_at, names.limit, names.taken, state.index
         )
 
     def _no_place_error(self, feature: str, name: str) -> Problem:
         state = self._context.state
         names = state.named_users.get(feature, NamedUserList())
         free_times = sorted(_find_free_times(state, feature).values())
-        excess = max(0, len(names.users) - names.limit)
+        excess = max(0, names.taken - names.limit)
         remedy = (
             f"a removed user's place becomes free at {format_timestamp(free_times[excess])}"
             if excess < len(free_times)
             else "remove a user, or ask the vendor for more named users"
         )
         detail = (
-            f"{feature} has no free place for {name} ({len(names.users)} of {names.limit} "
+            f"{feature} has no free place for {name} ({names.taken} of {names.limit} "
             f"assigned): {remedy}"
         )
         return Problem(403, DenialCode.LIMIT_REACHED, detail, cause=NAMED_USERS)

@@ -156,6 +156,11 @@ class ProductViews:
                 yield ProductUse(
                     kept.feature, product.feature, product.terms, product.seats, kept.count
                 )
+            for step in kept.lent.values() if product is None else ():
+                if (spent := step.product) is not None:  # It spends booked units.
+                    yield ProductUse(
+                        kept.feature, spent.feature, spent.terms, spent.seats, step.count
+                    )
         for name, group in state.rights.groups.items():
             for id, member in state.rights.list_members(name).items():
                 units = state.rights.held[id].count

@@ -340,7 +340,7 @@ class PoolViews:
     def count_named_users(self, feature: str) -> NamedUserCounts | UnsetType:
         """Return a feature's licensed and assigned places, if it is licensed to named users."""
         names = self._context.state.named_users.get(feature)
-        return NamedUserCounts(names.limit, len(names.users)) if names and names.limit else UNSET
+        return NamedUserCounts(names.limit, names.taken) if names and names.limit else UNSET
 
     def _build_option_views(self, feature: str) -> list[OptionSeatsView]:
         """List a feature's seats by their options, if its license codes differ in those."""

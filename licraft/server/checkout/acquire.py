@@ -17,7 +17,6 @@ from msgspec import UNSET, structs
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
-from licraft.core.named_user_commands import RecordFirstUse
 from licraft.core.pool_held_seats import is_step_checkout
 from licraft.schema.checkouts import Authorization, CheckoutRequest
 from licraft.schema.problems import Problem
@@ -37,6 +36,7 @@ from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.id_generator import strip_generated_id
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.named_users import build_place_commands
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
@@ -359,12 +359,15 @@ class SeatAcquirer:
             if setback := await self._commit_prerequisites(attempt, request, plan):
                 return setback
         # Named users come last, so that a request that is denied takes no place.
-        for request, plan in plans:
-            if plan.new_user:
-                use = RecordFirstUse(request.feature, plan.new_user)
-                effect = await self._claimer.await_effect(self._context.proposer.submit(use))
+        if any(plan.new_user for _, plan in plans):
+            claimed = self.evaluator.plan_all(attempt)  # The claims decide the class of a place.
+            if isinstance(claimed, Denied):
+                return claimed
+            places = [plan.new_user for _, plan in claimed if plan.new_user]
+            for command in build_place_commands(self._context.state, places):
+                effect = await self._claimer.await_effect(self._context.proposer.submit(command))
                 if effect is not CommandEffect.DONE:
-                    return Denied(request, effect) if isinstance(effect, Problem) else RETRY
+                    return Denied(plans[0][0], effect) if isinstance(effect, Problem) else RETRY
         return self._grant_all_features(attempt)
 
     # -- waiting ----------------------------------------------------------------------------
@@ -543,10 +546,9 @@ class SeatAcquirer:
         """Commit the quota claim that a request needs, or take seats from its job's booking."""
         id, client = request.id, attempt.acquire_request.client
         if plan.kind is GrantKind.BOOKED:
-            taking = self._steps.take_booked_seats(
-                id, request.feature, request.count, client, request.product
+            effect = await self._undelivered.commit(
+                id, self._steps.take_booked_seats(request, client)
             )
-            effect = await self._undelivered.commit(id, taking)
         elif plan.demand is None or id in attempt.claimed_ids:
             return None
         else:

@@ -17,6 +17,7 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license import CodeStatus
+from licraft.core.named_user_commands import TakePlaces
 from licraft.core.pool_held_seats import is_step_checkout
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest
@@ -31,7 +32,7 @@ from licraft.server.checkout.grant_plan import (
     GrantPlan,
 )
 from licraft.server.checkout.job_steps import JobStepManager
-from licraft.server.checkout.named_users import restrict_plan
+from licraft.server.checkout.named_users import find_place, is_first_use
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.product_quotas import describe_price, describe_shortage
@@ -113,9 +114,47 @@ class AdmissionController:
         state, site = self._replicated.state, self._responses.site
         if site is not None and isinstance(plan, GrantPlan):
             return site.check_can_grant(feature) or plan
-        if state.named_users and isinstance(plan, GrantPlan):
-            return restrict_plan(state, feature, client.user, plan)
+        if feature in state.named_users and isinstance(plan, GrantPlan):
+            request = request or request_own_seats(asked)
+            return self._require_place(request, client.user, plan, options, claim_id)
         return plan
+
+    def _require_place(
+        self,
+        request: SeatRequest,
+        user: str,
+        plan: GrantPlan,
+        options: AdmissionOptions,
+        claim_id: str,
+    ) -> GrantPlan | Problem:
+        """Apply a feature's list of named users to an admitted request."""
+        state, wanted = self._replicated.state, options.code_filter or filter_for_request(request)
+        is_booking = not options.may_share and options.code_filter is None
+        selection = None if is_booking else self.codes.select(request.feature, wanted)
+        if plan.checkout is not None and plan.kind in (GrantKind.SHARE, GrantKind.ALREADY_GRANTED):
+            claim_id = plan.checkout.id
+        place = find_place(state, request.feature, user, selection, claim_id)
+        if isinstance(place, Problem):
+            return place
+        # An offline checkout takes its place in the command that takes its seats offline.
+        is_later = wanted.offline_s and state.version >= TakePlaces.SINCE
+        if place is None or is_later or not is_first_use(state, place):
+            return plan
+        return replace(plan, new_user=place)
+
+    def _admit_job_step(
+        self, request: SeatRequest, entry: str, client: ClientIdentity
+    ) -> GrantPlan | Problem:
+        """Admit a step. The policy has admitted its booking, but not a product of booked units."""
+        plan, booked = (
+            self._steps.admit(request, entry, client),
+            self._replicated.state.kept.get(entry),
+        )
+        if isinstance(plan, Problem) or plan.kind is not GrantKind.BOOKED or booked is None:
+            return plan
+        if request.product is not None and booked.product is None:
+            return self._rules.check_access(request.product.feature, request.client) or plan
+        return (self._check_required_options(request.asked) if request.options else None) or plan
 
     def _plan_grant(
         self,
@@ -137,8 +176,9 @@ class AdmissionController:
         if product and not self._licenses.is_verified(product):
             summary = "this server cannot verify its price code"
             return build_feature_denial(403, DenialCode.NOT_LICENSED, product, summary)
-        if asked.booking and self._steps.has_booking(asked.booking, asked.feature):
-            return self._steps.admit(request or request_own_seats(asked), asked.booking, client)
+        step = (request or request_own_seats(asked)) if asked.booking else None
+        if step is not None and (entry := self._steps.find_booked_entry(step)):
+            return self._admit_job_step(step, entry, client)
         if seats is None:
             return self._responses.unknown_feature_error(feature, state)
         denial = self._responses.check_license(seats, None if product else asked.version)
@@ -323,10 +363,7 @@ class AdmissionController:
         if does is GrantKind.TAKE_UNUSED and not takes:
             old = None
         offers = tuple(offer for group in groups for offer in self._modes.offers.peer_offers(group))
-        freed = 0 if demand is None else self._claimer.seats_freed_by(request, demand, old)
-        return GrantPlan(
-            does, old, demand, takes, groups, offers, share_group, freed, is_over_quota
-        )
+        return GrantPlan(does, old, demand, takes, groups, offers, share_group, 0, is_over_quota)
 
     def _is_over_quota(self, request: SeatRequest, demand: QuotaDemand | None) -> bool:
         """Return whether a quota is already exceeded, so that even lingering seats cannot help."""

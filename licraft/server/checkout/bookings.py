@@ -17,6 +17,7 @@ from functools import partial
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
 from licraft.core.commands import ChangeBooking, Command, EndBooking, KeepBooking, PlanBooking
+from licraft.core.hold_periods import judge_booking_change
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.pool_held_seats import (
     Booking,
@@ -42,8 +43,10 @@ from licraft.schema.problems import SITE_LEASE, Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.pricing import Pricing
+from licraft.server.checkout.quota_denials import explain_refused_period
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.consensus.admin_identity import wrap_with_requester
+from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream
 from licraft.server.seats.grants import GrantManager
@@ -54,7 +57,6 @@ from licraft.util.text_input import sanitize_name
 from licraft.util.user_host_matching import is_same_user
 from licraft.util.value_parsing import format_duration
 
-_COMMIT_TIMEOUT_S = 5.0
 _CHECK_INTERVAL_S = 1.0
 _START_LIMIT_S = 221_845_392_000
 """9000-01-01. A booking that starts later could end in a year that `datetime` cannot represent."""
@@ -355,11 +357,13 @@ class BookingManager:
             and (units := self._pricing.price_booking(kept, seats[name])) is not None
         }
 
-        def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> Command:
+        def command(checkouts: CheckoutsToBook, products: dict[str, Product]) -> ChangeBooking:
             return ChangeBooking(
                 self._context.name, job, index, changed, until_s, checkouts, products, reduced
             )
 
+        if (refusal := judge_booking_change(self._state, command((), {}))) is not None:
+            return explain_refused_period(*refusal)
         more = {name: count - booking.features.get(name, 0) for name, count in changed}
         lacking = {name: count for name, count in more.items() if count > 0}
         if lacking and booking.is_held:
@@ -396,15 +400,11 @@ class BookingManager:
     async def _await_commit(
         self, future: asyncio.Future[CommandOutcome]
     ) -> CommandOutcome | Problem:
-        await asyncio.wait([future], timeout=_COMMIT_TIMEOUT_S)
-        if not future.done():
-            return self._responses.failover_error(
-                DenialCode.NO_QUORUM,
-                f"{self._context.name} cannot commit to the Raft log right now",
-            )
-        if (error := future.exception()) is not None:
+        outcome = await wait_for_outcome(future)
+        if future.done() and (error := future.exception()) is not None:
+            # It may say that a server is too old for bookings.
             return self._responses.failover_error(DenialCode.NO_QUORUM, str(error))
-        return future.result()
+        return outcome or self._responses.commit_error()
 
     # -- starting planned bookings ------------------------------------------------------------
 

@@ -24,6 +24,7 @@ from licraft.core.borrow_types import BorrowReason
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.events import CheckoutMoved
 from licraft.core.ledger import LedgerCheckout
+from licraft.core.pool_held_seats import job_of_checkout
 from licraft.core.state import ServerState, ServerStatus
 from licraft.errors import ProposalError
 from licraft.schema.checkouts import CheckoutRequest, HeartbeatResult
@@ -36,10 +37,9 @@ from licraft.server.checkout.acquire_request import (
     Granted,
 )
 from licraft.server.checkout.admission import AdmissionController
-from licraft.server.checkout.grant_plan import AdmissionOptions, GrantKind
+from licraft.server.checkout.grant_plan import AdmissionOptions, GrantKind, GrantPlan
 from licraft.server.checkout.heartbeat_forwarding import CheckoutHeartbeat, HeartbeatForwarder
 from licraft.server.checkout.job_steps import JobStepManager
-from licraft.server.checkout.named_users import check_named_user, is_first_use
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
@@ -50,6 +50,7 @@ from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.checkout_ownership import (
     derive_unused_id,
     find_client_checkout,
+    is_same_request,
     locate_checkout,
 )
 from licraft.server.seats.grants import GrantManager
@@ -154,7 +155,7 @@ class FailoverHandler:
         if self._find_how_checkout_ended(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if not self._locate_checkout(fields):
-            if self._steps.may_reacquire(fields.id, fields.requested[0]):
+            if self._steps.may_reacquire(fields):
                 return self._reacquire_job_step_seats(fields)
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if recovers:
@@ -330,7 +331,7 @@ class FailoverHandler:
         """Convert a heartbeat for a lost checkout into a request for new seats."""
         if self._grants.has_moved_away(fields.id) or self._lease.recovery_remaining_s():
             return self._build_pending_result(fields)
-        if self._steps.may_reacquire(fields.id, fields.requested[0]):
+        if self._steps.may_reacquire(fields):
             return self._reacquire_job_step_seats(fields)
         seats = self._grants.state.table.features.get(fields.feature)
         ledger, id = self._grants.ledger, fields.id
@@ -375,13 +376,27 @@ class FailoverHandler:
 
     async def _reacquire_job_step_seats(self, fields: TokenFields) -> HeartbeatResult:
         """Take seats from the booking again for a job step whose checkout has expired."""
-        who = self._grants.state, fields.feature, fields.client.user
-        if check_named_user(*who) is not None or is_first_use(*who):
-            return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
-        taken = await self._steps.reacquire_booked_seats(
-            fields.id, fields.feature, fields.count, fields.client, fields.product
+        (feature, count), product = fields.requested, fields.product
+        version = product.version if product else fields.needs or None
+        asked = CheckoutRequest(
+            feature, count, version=version, id=fields.id, client=fields.client_info
         )
-        if taken is None:
+        asked.booking = job_of_checkout(fields.id)
+        wanted = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
+        ways = [
+            way
+            for way in self._admission.pricing.list_alternatives(asked)
+            if self._steps.find_booked_entry(way)
+        ]
+        request = next((way for way in ways if way.product == product), ways[0] if ways else None)
+        plan = request and self._admission.admit(
+            request, fields.client, options=AdmissionOptions(code_filter=wanted)
+        )
+        if request is None or not isinstance(plan, GrantPlan) or plan.new_user:
+            return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
+        await self._steps.take_booked_seats(request, fields.client, wanted)
+        taken = self._grants.ledger.get(fields.id)
+        if taken is None or not is_same_request(taken, feature, count, fields.client):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NO_SEATS)
         return self._build_reacquired_result(taken)
 

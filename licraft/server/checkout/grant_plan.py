@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from enum import Enum
 
 from licraft.core.ledger import LedgerCheckout
+from licraft.core.named_users import PlaceRequest
 from licraft.policies.policy import QuotaDemand
 from licraft.server.license.code_selection import CodeFilter
 from licraft.server.seats.reusable_seat_offers import SeatOffer
@@ -80,14 +81,11 @@ class GrantPlan:
     offers: tuple[SeatOffer, ...] = ()
     share_group: str = ""
     freed: int = 0
-    """The seats that the replaced checkout frees in the quotas of `demand`.
-
-    It is reduced by the seats that earlier parts of the same request are about to claim.
-    """
+    """Minus the seats that earlier parts of the same request are about to claim."""
     is_over_quota: bool = False
     """Whether `groups` leaves out lingering seats only because a quota is exceeded right now."""
-    new_user: str = ""
-    """A named user whose first use of the feature must be committed before the grant."""
+    new_user: PlaceRequest | None = None
+    """A named user's places that must be committed before the grant."""
 
     def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
         """Return `demand` if it is all that sets the request apart from a plain one.

@@ -8,30 +8,34 @@ and `SeatAcquirer`).
 
 from __future__ import annotations
 
-import asyncio
+from dataclasses import replace
 from functools import partial
 
+from licraft.core.admission import SINCE, find_shortage
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.commands import LendBooked, ReturnBooked
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout, job_step_checkout_id
-from licraft.core.prices import Product, requested_feature
+from licraft.core.prices import requested_feature
 from licraft.core.state import PoolState
+from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
 from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
+from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.context import ServerContext
+from licraft.server.license.code_selection import CodeFilter, filter_for_request
 from licraft.server.seats.checkout_ownership import is_same_request
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.transfer import propose_seat_transfer
 from licraft.util.clock import format_timestamp
 from licraft.util.text_input import sanitize_name
 from licraft.util.user_host_matching import is_same_user
 
-_COMMIT_TIMEOUT_S = 5.0
 _BOOKED_PLAN = GrantPlan(GrantKind.BOOKED)
 
 
@@ -43,7 +47,9 @@ class JobStepManager:
         context: ServerContext,
         grants: GrantManager,
         responses: ResponseBuilder,
+        claimer: QuotaClaimer,
     ) -> None:
+        self._claimer = claimer
         self._context = context
         self._grants = grants
         self._responses = responses
@@ -55,22 +61,26 @@ class JobStepManager:
 
     # -- starting a step ----------------------------------------------------------------------
 
-    def has_booking(self, job: str, feature: str) -> bool:
-        """Return whether the job has a current or planned booking of the feature."""
-        booking = self._state.bookings.get(job)
-        return booking is not None and feature in booking.features
+    def find_booked_entry(self, request: SeatRequest) -> str:
+        """Return the ID of the booked seats, held or planned, that serve a request, or ""."""
+        job = request.booking or ""
+        booked = self._state.bookings[job].features if job in self._state.bookings else ()
+        names = (name for name in (request.asked.feature, request.feature) if name in booked)
+        return next((booked_seats_id(job, name) for name in names), "")
 
     def step_checkout_id(self, job: str, id: str) -> str:
         """Return the checkout id for a step of `job` whose client sent `id`."""
         return job_step_checkout_id(job, self._state.bookings[job], id)
 
-    def admit(self, request: SeatRequest, job: str, client: ClientIdentity) -> GrantPlan | Problem:
-        """Decide whether a job step may use its job's booked seats.
+    def admit(
+        self, request: SeatRequest, entry: str, client: ClientIdentity
+    ) -> GrantPlan | Problem:
+        """Decide whether a job step may use the booked seats `entry`.
 
         Return a grant plan, which may require the step to wait for the seats, or a denial.
         """
         feature, id, state = request.feature, request.id, self._state
-        known, asked = self._grants.ledger.get(id), request.asked
+        known, asked, job = self._grants.ledger.get(id), request.asked, job_of_checkout(entry)
         if known is not None and is_same_request(known, asked.feature, asked.count, client):
             return GrantPlan(GrantKind.ALREADY_GRANTED, known)
         if known is not None:
@@ -86,7 +96,7 @@ class JobStepManager:
             return build_feature_denial(
                 403, DenialCode.NOT_AUTHORIZED, feature, detail, field="booking"
             )
-        kept = state.kept.get(booked_seats_id(job, asked.feature))
+        kept = state.kept.get(entry)
         if kept is not None and kept.feature != feature:
             summary = "no price code covers the seats that were booked"
             return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
@@ -95,97 +105,88 @@ class JobStepManager:
             return self._responses.failover_error(
                 DenialCode.NO_QUORUM, f"{id} is checked out on {lent.server}: try that server"
             )
-        unlicensed = kept and self._responses.check_license(
-            seats,
-            request.version,
-            booked_seats_id(job, asked.feature),
-            tuple(request.options or ()),
+        if kept is None:
+            return _BOOKED_PLAN
+        # Older rules give a step no claim, so it gets only what all the booked seats have.
+        shared, options = "" if state.version >= SINCE else entry, tuple(request.options or ())
+        return (
+            self._responses.check_license(seats, request.version, shared, options) or _BOOKED_PLAN
         )
-        return unlicensed or _BOOKED_PLAN
+
+    def find_demand(
+        self, request: SeatRequest, entry: str, wanted: CodeFilter | None = None
+    ) -> QuotaDemand:
+        """Return the quotas of a step: those of the license, because its booking has the rest."""
+        state = self._state
+        demand = self._claimer.required_claim(request, wanted or filter_for_request(request))
+        if demand is None:
+            return QuotaDemand()
+        product, terms = demand.product, demand.terms
+        if product is not None and state.kept[entry].product is not None:
+            product = replace(
+                product, claim=replace(product.claim, keys=()), limits=(), reserved=()
+            )
+        if state.version < SINCE:
+            return QuotaDemand(product=product)
+        if terms is not None and entry in state.rights.held:
+            booked = dict(state.rights.held[entry].terms)
+            eligible = sorted(terms.eligible, key=lambda key: key not in booked)
+            terms = replace(terms, eligible=tuple(eligible))
+        keys = demand.keys if demand.newer else ()
+        return replace(demand, keys=keys, limits=(), reserved=(), terms=terms, product=product)
 
     def check_availability(self, request: SeatRequest, job: str) -> Problem | None:
         """Return a denial if the job's booking cannot supply the step's seats now, else None."""
-        asked, state = request.asked, self._state
-        feature = asked.feature
-        kept = state.kept.get(booked_seats_id(job, feature))
-        if job not in state.bookings:
+        state, entry = self._state, self.find_booked_entry(request)
+        if not entry:
             return None  # It has just ended, so a retry is an ordinary checkout.
-        if kept is None:
-            detail = f"the booking of job {job} begins at"
-            detail += (
-                f" {format_timestamp(state.bookings[job].from_s)}, or as soon after that as "
+        if entry not in state.kept:
+            detail = (
+                f"the booking of job {job} begins at "
+                f"{format_timestamp(state.bookings[job].from_s)}, or as soon after that as "
                 "its seats are free"
             )
-            return build_feature_denial(409, DenialCode.NO_SEATS, feature, detail)
-        if state.table.features[kept.feature].excess_seats:
-            detail = "more seats are in use than are licensed"
-            detail += ": none are granted until the excess is checked in"
-            return build_feature_denial(409, DenialCode.NO_SEATS, feature, detail)
-        if kept.can_lend(request.count, request.product) and request.id not in kept.lent:
-            return None
-        used, booked = kept.used_by_steps, kept.requested_count
-        detail = f"{asked.count} requested, " if asked.count > 1 else ""
-        detail += f"{used} of the {booked} seats of job {job} are in use"
-        if used + asked.count <= booked and kept.product is not None:
-            detail += (
-                f", and leave {kept.idle_count} of the {request.count} {kept.feature} it needs"
-            )
-        return build_feature_denial(
-            409, DenialCode.NO_SEATS, feature, detail, in_use=used, deployed=booked
-        )
+            return build_feature_denial(409, DenialCode.NO_SEATS, request.asked.feature, detail)
+        demand = self.find_demand(request, entry)
+        shortage = find_shortage(state, self._claimer.build_claim(request, demand, [entry]))
+        return shortage and self._claimer.denials.explain(request, demand, shortage)
 
     async def take_booked_seats(
-        self, id: str, feature: str, count: int, client: ClientIdentity, product: Product | None
+        self, request: SeatRequest, client: ClientIdentity, wanted: CodeFilter | None = None
     ) -> CommandEffect | Problem:
         """Commit the move of seats from a job's booking to one of its steps on this server.
 
-        Return REFUSED if the booking cannot supply the seats.
+        Return REFUSED if the step does not fit, and NONE if that cannot be decided yet.
         """
-        lending = self._context.proposer.submit(
-            LendBooked(self._context.name, id, feature, count, client, product)
+        state, entry = self._state, self.find_booked_entry(request)
+        if entry not in state.kept or request.feature not in state.table.features:
+            return CommandEffect.REFUSED
+        demand = self.find_demand(request, entry, wanted)
+        if demand.terms is not None and state.table.features[request.feature].recounts_terms:
+            return CommandEffect.NONE  # The limits would be computed from incomplete counts.
+        claim = self._claimer.build_claim(request, demand, [entry])
+        command = LendBooked(
+            claim.server, claim.id, claim.feature, claim.count, client, request.product, claim
         )
-        await asyncio.wait([lending], timeout=_COMMIT_TIMEOUT_S)
-        if not lending.done() or lending.exception() is not None:
-            return self._responses.failover_error(
-                DenialCode.NO_QUORUM,
-                f"{self._context.name} cannot commit to the Raft log right now",
-            )
-        return (
-            CommandEffect.DONE
-            if lending.result().effect is CommandEffect.DONE
-            else CommandEffect.REFUSED
-        )
+        return await self._claimer.await_effect(self._context.proposer.submit(command))
 
     # -- resuming a step ----------------------------------------------------------------------
 
-    async def reacquire_booked_seats(
-        self, id: str, feature: str, count: int, client: ClientIdentity, product: Product | None
-    ) -> LedgerCheckout | None:
-        """Take booked seats again for a step whose checkout has expired.
-
-        Return None if none are available.
-        """
-        await self.take_booked_seats(id, feature, count, client, product)
-        known = self._grants.ledger.get(id)
-        asked = (feature, count) if product is None else product[:2]
-        is_own = known is not None and is_same_request(known, *asked, client)
-        return known if is_own else None
-
-    def may_reacquire(self, id: str, feature: str) -> bool:
-        """Return whether `id` was a job step's checkout whose booking still exists."""
-        job = job_of_checkout(id)
+    def may_reacquire(self, lost: TokenFields) -> bool:
+        """Return whether a lost checkout was a job step whose booked seats still exist."""
+        job = job_of_checkout(lost.id)
         booking = self._state.bookings.get(job)
-        if booking is None or feature not in booking.features:
+        if booking is None or booking.features.keys().isdisjoint((lost.feature, lost.product_name)):
             return False
-        return id.startswith(job_step_checkout_id(job, booking, ""))
+        return lost.id.startswith(job_step_checkout_id(job, booking, ""))
 
     # -- ending a step ------------------------------------------------------------------------
 
     def return_to_booking(self, checkout: LedgerCheckout) -> None:
         """Propose returning the seats of an ended step to its job's booking."""
-        command = ReturnBooked(
-            self._context.name, checkout.id, requested_feature(checkout.feature, checkout.product)
-        )
+        booked = self._state.kept.get(self._state.find_lending_entry(checkout.id))
+        name = requested_feature(checkout.feature, (booked or checkout).product)
+        command = ReturnBooked(self._context.name, checkout.id, name)
         propose_seat_transfer(
             self._context.proposer, command, partial(self._on_return_to_booking_done, checkout)
         )

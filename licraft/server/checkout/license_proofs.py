@@ -20,10 +20,12 @@ from collections.abc import Awaitable
 from dataclasses import replace
 from typing import TypeVar
 
+from licraft.core import admission
 from licraft.core.command_outcomes import CommandEffect, DenialCode
 from licraft.core.commands import TakeRight
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.license_terms import choose_terms, parse_terms
+from licraft.core.licensed_prices import LicensedPrice
 from licraft.core.pool_held_seats import is_step_checkout
 from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState
@@ -39,18 +41,17 @@ from licraft.schema.checkouts import (
 from licraft.schema.license_proofs import ProvedSeats, parse_vendor_fingerprints, proof_version
 from licraft.schema.problems import Problem
 from licraft.server.checkout.checkin import CheckinProcessor
-from licraft.server.checkout.named_users import is_among_first
+from licraft.server.checkout.named_users import has_proved_place
 from licraft.server.checkout.pricing import Pricing
+from licraft.server.consensus.proposer import COMMIT_TIMEOUT_S, wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector, filter_for_request
-from licraft.server.license.prices import LicensedPrice
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import COUNTING_MIN_VERSION, SHARE, CodeGroup
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import TokenFields, client_fields
 from licraft.server.seats.tokens import decode_trusted_token
 
-_COMMIT_TIMEOUT_S = 4.0
 _COMMIT_RETRY_DELAY_S = 0.05
 _RETRY_S = 1.0
 _NONCE_CACHE_SLACK = 1000
@@ -126,7 +127,7 @@ class ProofIssuer:
     ) -> None:
         """Add license proofs to the checkouts in a response, after any commits that they need."""
         for each in _grants_in_response(response):
-            # A job step has the seats of its booking, which was granted without a proof.
+            # A job step's token is issued by the pool, so only a claim can record its proof.
             if is_step_checkout(each.id):
                 wanted, seats = filter_for_request(request), each.paid or each
                 wanted = CodeFilter(vendors=wanted.vendors) if each.paid else wanted
@@ -163,7 +164,11 @@ class ProofIssuer:
         if may_succeed:
             return self._pricing.find_successor(fields.feature, product, vendors)
         return self._pricing.find_proving_price(
-            fields.feature, fields.count, product, vendors, is_held=is_step_checkout(id)
+            fields.feature,
+            fields.count,
+            product,
+            vendors,
+            is_held=is_step_checkout(id) and self._state.version < admission.SINCE,
         )
 
     def _add_proof(
@@ -210,9 +215,11 @@ class ProofIssuer:
     ) -> bool:
         """Return whether the vendor's own codes have room for the user, if they name users."""
         feature, user = (granted.paid or granted).feature, client_fields(request.client).user
-        vendors = parse_vendor_fingerprints(request.nonce or "")
-        places = self._signer.provable_seats(feature, vendors).named_users
-        return not places or is_among_first(self._state, feature, user, places)
+        wanted = filter_for_request(request)
+        selection = self._codes.select(
+            feature, CodeFilter(vendors=wanted.vendors) if granted.paid else wanted
+        )
+        return has_proved_place(self._state, feature, user, selection, granted.id)
 
     def _remember_first_nonce(self, checkout: LedgerCheckout, nonce: str) -> str:
         """Record that a checkout gets a license proof, and return its first proof's nonce."""
@@ -429,13 +436,12 @@ class ProofIssuer:
         Return a denial code on failure, otherwise None.
         """
         loop = asyncio.get_running_loop()
-        until_s = loop.time() + _COMMIT_TIMEOUT_S
+        until_s = loop.time() + COMMIT_TIMEOUT_S
         while (command := self._build_claim(id, feature, count, wanted)) is not None:
-            taking = self._context.proposer.submit(command)
-            await asyncio.wait([taking], timeout=_COMMIT_TIMEOUT_S)
-            if not taking.done() or taking.exception() is not None or loop.time() > until_s:
+            outcome = await wait_for_outcome(self._context.proposer.submit(command))
+            if outcome is None or loop.time() > until_s:
                 return DenialCode.NO_QUORUM
-            effect = taking.result().effect
+            effect = outcome.effect
             if effect is not CommandEffect.NONE:
                 return DenialCode.NO_SEATS if effect is CommandEffect.REFUSED else None
             await asyncio.sleep(_COMMIT_RETRY_DELAY_S)  # The license or the policy has changed.
@@ -467,7 +473,7 @@ class ProofIssuer:
             return None
         demand, moves = selection.demand, bool(wanted.succeeds)
         if is_step_checkout(id) and not claim.terms:
-            demand = self._codes.restrict_to_booking(id, feature, demand)
+            demand = self._codes.restrict_to_booking(id, demand)
         limits = self._codes.limits(feature, demand, id, moves=moves)
         if not choose_terms(
             self._codes.free_seats(feature, demand, id, moves=moves), count, proved=True

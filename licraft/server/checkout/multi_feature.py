@@ -75,7 +75,7 @@ class MultiFeatureHandler:
         client = self._ids.ensure_client_id(client_fields(request.client))
         parts, pricing = self._split_by_feature(request), self._admission.pricing
         has_prices = any(map(pricing.has_alternatives, parts))
-        choices = [pricing.list_alternatives(part) for part in parts] if has_prices else ()
+        choices = pricing.list_choices(parts) if has_prices else ()
         own = [request_own_seats(part) for part in parts]
         return self._acquire_all_features(AcquireRequest(own, client, request.wait), choices)
 

@@ -13,17 +13,25 @@ import hmac
 import math
 from base64 import b32encode
 from collections.abc import Awaitable, Callable, Iterator
-from datetime import date
+from dataclasses import replace
 from operator import attrgetter
 from typing import Any
 
 from msgspec import structs
 
+from licraft.core import admission
+from licraft.core.admission import Quota
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
-from licraft.core.commands import EndKept, ExtendKept, KeepSeats
-from licraft.core.license_expiry import licensed_until
+from licraft.core.commands import Command, EndKept, EndRights, ExtendKept, KeepSeats
+from licraft.core.hold_periods import (
+    check_offline_limit,
+    judge_period,
+    short_signature,
+    start_of_day_s,
+)
 from licraft.core.license_terms import choose_terms, parse_terms
-from licraft.core.pool_held_seats import HoldEndReason, HoldPurpose, PoolHeldSeats
+from licraft.core.licensed_prices import LicensedPrice
+from licraft.core.pool_held_seats import HoldEndReason, HoldLimits, HoldPurpose, PoolHeldSeats
 from licraft.core.prices import Product
 from licraft.core.state import PoolState
 from licraft.licensing.codes import vendor_of
@@ -39,21 +47,23 @@ from licraft.schema.offline import (
     OfflineSeat,
     OfflineView,
 )
-from licraft.schema.problems import Problem
+from licraft.schema.problems import NAMED_USERS, Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.checkout_handler import CheckoutResult
+from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.license_proofs import ProofIssuer
-from licraft.server.checkout.named_users import check_named_user
+from licraft.server.checkout.named_users import check_named_user, find_place, has_proved_place
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
+from licraft.server.checkout.quota_denials import explain_refused_period
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.consensus.pool_key import extract_key_seed
+from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import product_view
 from licraft.server.license.code_selection import CodeFilter, CodeSelector
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.prices import LicensedPrice
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.license.terms import (
     DEFAULT_MAX_OFFLINE_S,
@@ -71,9 +81,7 @@ from licraft.util.text_input import sanitize_name
 from licraft.util.value_parsing import format_duration
 
 _RESPONSE_TIMEOUT_S = 10.0
-_COMMIT_TIMEOUT_S = 5.0
 _REPLICATION_LAG_S = 1.0
-_DAY_S = 86_400
 _OFFLINE_S = attrgetter("max_offline_s")
 _FINGERPRINT_MIN_VERSION = 3
 """The first state version in which `PoolHeldSeats.about` stores the machine fingerprint."""
@@ -161,7 +169,7 @@ class OfflineCheckoutHandler:
     async def _check_out_seats(
         self, request: OfflineRequest, way: SeatRequest
     ) -> tuple[int, OfflineSeat | Problem]:
-        client, feature, product = client_fields(request.client), way.feature, way.product
+        feature, product = way.feature, way.product
         rule = self._rules.find_rule("offline", feature, request.client, product=way.product_name)
         wanted = CodeFilter(way.version or None, tuple(way.options or ()))
         longest_s, whose = self._max_duration("", feature, product, wanted, rule)
@@ -172,6 +180,17 @@ class OfflineCheckoutHandler:
             most = format_duration(longest_s)
             detail = f"{request.feature}: offline use is limited to {most} by {whose}"
             return 403, Problem(403, DenialCode.LIMIT_REACHED, detail, field="seconds")
+        client, group = client_fields(request.client), rule.people if rule else ""
+        new = PoolHeldSeats(
+            HoldPurpose.OFFLINE, feature, way.count, client, 0, 0, group=group, product=product
+        )
+        limits = self._find_policy_limits(new, request.client, rule)
+        if check_offline_limit(self._state, new, limits) is not None:
+            # Deny it before it takes any seats. This server may have missed a return.
+            await self._commit_command(EndRights(self._context.name, ()))
+            full = check_offline_limit(self._state, new, limits)
+            if full is not None and request.id not in self._state.kept:
+                return 403, self._offline_limit_error(request.feature, full.used, rule)
         wanted = self._prefer_provable_seats(
             way, structs.replace(wanted, offline_s=request.seconds or 1.0)
         )
@@ -182,43 +201,52 @@ class OfflineCheckoutHandler:
             kept = self._state.kept.get(request.id)
             return (status, response) if kept is None else self._respond_to_retry(kept, request)
         fields = decode_trusted_token(response.token)  # The price may have changed meanwhile.
-        count, product = fields.count, fields.product
-        longest_s, _ = self._max_duration(request.id, feature, product, wanted, rule)
-        until_s = self._expiry_time(request.id, feature, product, request.seconds, longest_s, count)
+        new.count, new.product = fields.count, fields.product
+        return await self._take_offline(request, new, wanted, rule, limits)
+
+    async def _take_offline(
+        self,
+        request: OfflineRequest,
+        new: PoolHeldSeats,
+        wanted: CodeFilter,
+        rule: PolicyRule | None,
+        limits: HoldLimits,
+    ) -> tuple[int, OfflineSeat | Problem]:
+        """Move the checkout that a request has got to the pool, for as long as it fits."""
+        id, feature, count, product = request.id, new.feature, new.count, new.product
+        longest_s, _ = self._max_duration(id, feature, product, wanted, rule)
         group: CodeGroup | LicensedPrice | None = self._codes.find_proving_group(
-            request.id, feature, wanted
+            id, feature, wanted
         )
         if product is not None and (group or not count):
             group = self._pricing.find_proving_price(feature, count, product, (), is_held=True)
-        # A rule for the product counts its seats, whether they are its own or paid for.
-        is_own_rule = rule is self._rules.find_rule("offline", request.feature, request.client)
-        limits_product = is_own_rule and self._pricing.is_product(request.feature)
-        command = KeepSeats(
-            self._context.name,
-            request.id,
-            feature,
-            count,
-            client,
-            until_s,
-            self._encode_fingerprint(request.machine),
-            rule.people if rule is not None else "",
-            self._max_offline_seats(way, rule, of_product=limits_product),
-            vendor_of(group.code, self._licenses.vendor_keys) if group is not None else "",
-            product,
-            limits_product,
+        vendor = vendor_of(group.code, self._licenses.vendor_keys) if group is not None else ""
+        checked = self._add_license_limits(limits, id, new, wanted, vendor)
+        if isinstance(checked, Problem):
+            self._grants.checkin(id)
+            return checked.status, checked
+        until_s = self._latest_end_s(id, new, request.seconds, longest_s)
+        if self._state.version < admission.SINCE:  # Older rules take the end as given.
+            verdict = judge_period(self._state, id, new, until_s, replace(checked, most=None))
+            until_s = verdict if isinstance(verdict, int) else until_s
+        machine = self._encode_fingerprint(request.machine)
+        outcome = await self._transfer_to_pool(
+            KeepSeats(
+                *(self._context.name, id, feature, count, new.client, until_s, machine, new.group),
+                most=limits.most,
+                vendor=vendor,
+                product=product,
+                limits_product=limits.counts_product,
+                limits=replace(checked, most=None),
+            )
         )
-        outcome = await self._transfer_to_pool(command)
         if isinstance(outcome, Problem):
             return outcome.status, outcome
         kept = self._state.kept.get(request.id)
         if outcome.code == DenialCode.LIMIT_REACHED:
-            detail = (
-                f"{request.feature}: {outcome.count} seats are already offline, and this "
-                "request would exceed the limit set"
-            )
-            return 403, Problem(
-                403, DenialCode.LIMIT_REACHED, f"{detail} by {self._describe_policy_rule(rule)}"
-            )
+            return 403, self._offline_limit_error(request.feature, outcome.count, rule)
+        if outcome.code == DenialCode.NOT_LICENSED:
+            return 403, _no_place_error(new)
         if kept is None:
             problem = self._responses.failover_error(
                 DenialCode.OVERLOADED, "too many seats are offline"
@@ -229,11 +257,21 @@ class OfflineCheckoutHandler:
             return self._respond_to_retry(kept, request)
         return 201, self._issue_offline_ticket(request.id, kept, request.machine)
 
+    def _offline_limit_error(self, feature: str, used: int, rule: PolicyRule | None) -> Problem:
+        detail = (
+            f"{feature}: {used} seats are already offline, and this request would exceed the "
+            f"limit set by {self._describe_policy_rule(rule)}"
+        )
+        return Problem(403, DenialCode.LIMIT_REACHED, detail)
+
     def _prefer_provable_seats(self, request: SeatRequest, wanted: CodeFilter) -> CodeFilter:
         """Require a license proof if a seat with one is free, because applications may need it."""
         feature, proved = request.feature, structs.replace(wanted, vendors=())
         selection = self._codes.select(feature, proved)
         provable, demand = selection.provable, selection.demand
+        user = client_fields(request.client).user
+        if isinstance(find_place(self._state, feature, user, selection), Problem):
+            return wanted
         if provable is None or not provable.other_seats:
             return proved
         if self._state.rights.proofs.get(feature, 0) + request.count > provable.seats:
@@ -295,6 +333,26 @@ class OfflineCheckoutHandler:
             return _ENDED_ERROR
         if kept.about and not self._is_same_machine(kept, request.machine):
             return _wrong_machine_error(kept)
+        extension = await self._plan_extension(id, kept, request)
+        if isinstance(extension, Problem):
+            return extension
+        outcome = await self._commit_command(extension)
+        if isinstance(outcome, Problem):
+            return outcome
+        kept = self._state.kept.get(id)
+        if outcome.effect is CommandEffect.REFUSED and kept is not None:  # Another came first.
+            denial = await self._plan_extension(id, kept, request)
+            return denial if isinstance(denial, Problem) else self._responses.commit_error()
+        if outcome.effect is not CommandEffect.DONE or kept is None:
+            return _ENDED_ERROR
+        if not self._is_same_machine(kept, request.machine):  # Another machine renewed first.
+            return _wrong_machine_error(kept)
+        return self._issue_offline_ticket(id, kept, request.machine)
+
+    async def _plan_extension(
+        self, id: str, kept: PoolHeldSeats, request: OfflineRenewal
+    ) -> ExtendKept | Problem:
+        """Return the command that adds as much of the requested time as fits, or a denial."""
         client = ClientInfo(*kept.client)
         product, name = kept.product, kept.requested_feature
         denied = (
@@ -308,32 +366,34 @@ class OfflineCheckoutHandler:
             return denied
         rule = self._rules.find_rule("offline", kept.feature, client, product=name)
         wanted = self._filter_for_ticket(id, kept)
-        await self._proofs.commit_claim(id, kept.feature, kept.count, wanted)
+        limits = self._find_policy_limits(kept, client, rule)
+        # Seats that cannot be extended must not take a new code's room from those that can.
+        verdict = judge_period(self._state, id, kept, kept.until_s, limits)
+        if isinstance(verdict, Quota):
+            return explain_refused_period(name, verdict)
+        place = find_place(
+            self._state, kept.feature, client.user, self._codes.select(kept.feature, wanted), id
+        )
+        if not isinstance(place, Problem):
+            await self._proofs.commit_claim(id, kept.feature, kept.count, wanted)
         longest_s, whose = self._max_duration(id, kept.feature, product, wanted, rule)
         if not longest_s:
             detail = f"{name}: offline use is now forbidden by {whose}"
             return Problem(403, DenialCode.EXCLUDED, detail)
-        has_price = product is None or self._licenses.terms.price_of(kept.feature, product)
-        is_unproved = (
-            kept.vendor
-            and kept.count
-            and not self._codes.find_proving_group(id, kept.feature, wanted)
-        )
-        if is_unproved or not has_price:
+        group = self._codes.find_proving_group(id, kept.feature, wanted)
+        if kept.vendor and kept.count and group is None:
             detail = f"{name}: its vendor's license codes have no seat for this checkout now"
             return Problem(403, DenialCode.NOT_LICENSED, detail)
-        until_s = self._expiry_time(id, kept.feature, product, request.seconds, longest_s)
-        outcome = await self._commit_command(
-            ExtendKept(id, until_s, self._encode_fingerprint(request.machine))
-        )
-        if isinstance(outcome, Problem):
-            return outcome
-        kept = self._state.kept.get(id)
-        if outcome.effect is not CommandEffect.DONE or kept is None:
-            return _ENDED_ERROR
-        if not self._is_same_machine(kept, request.machine):  # Another machine renewed first.
-            return _wrong_machine_error(kept)
-        return self._issue_offline_ticket(id, kept, request.machine)
+        proving = self._find_proving_code(id, kept)
+        vendor = vendor_of(proving.code, self._licenses.vendor_keys) if proving else ""
+        checked = self._add_license_limits(limits, id, kept, wanted, vendor)
+        if isinstance(checked, Problem):
+            return checked
+        until_s = self._latest_end_s(id, kept, request.seconds, longest_s)
+        verdict = judge_period(self._state, id, kept, until_s, checked)
+        if isinstance(verdict, Quota):
+            return explain_refused_period(name, verdict)
+        return ExtendKept(id, verdict, self._encode_fingerprint(request.machine), checked)
 
     async def check_in(self, id: str, request: OfflineReturn) -> Problem | None:
         """Check in offline seats before they expire. Return None on success."""
@@ -462,56 +522,55 @@ class OfflineCheckoutHandler:
         claim, licensed = self._state.rights.held.get(id), self._licenses.terms.groups(feature)
         return [licensed[key] for key, _ in (claim.terms if claim else ()) if key in licensed]
 
-    def _expiry_time(
-        self,
-        id: str,
-        feature: str,
-        product: Product | None,
-        asked_s: float | None,
-        longest_s: float,
-        more: int = 0,
+    def _latest_end_s(
+        self, id: str, kept: PoolHeldSeats, asked_s: float | None, longest_s: float
     ) -> int:
-        """Return when the offline checkout expires.
+        """Return the requested end, or that of the code that the ticket shows if it is earlier."""
+        state, terms, feature = self._state, self._licenses.terms, kept.feature
+        price = kept.product and terms.price_of(feature, kept.product)
+        last_days = [price.code.expires] if price else []
+        if len(terms.groups(feature)) > 1:
+            last_days += (
+                each.code.expires for each in self._find_own_codes(id, feature, CodeFilter())
+            )
+        ends = (start_of_day_s(state, day) + 86_400 for day in last_days if day)
+        return min([state.time_s + round(min(longest_s, asked_s or DEFAULT_OFFLINE_S)), *ends])
 
-        Normally that is after the requested duration, up to `longest_s`. It is earlier if the
-        license will by then have too few seats to cover all of the feature's offline checkouts.
-        """
-        state = self._state
-        until_s = state.time_s + round(min(longest_s, asked_s or DEFAULT_OFFLINE_S))
-        price = product and self._licenses.terms.price_of(feature, product)
-        if price is not None and price.code.expires is not None:
-            until_s = min(until_s, self._end_of_day_s(price.code.expires))
-        seats = state.table.features.get(feature)
-        if seats is None or seats.expires is None:
-            return until_s
-        which = (state.pool, state.pool_day, state.pool_key, state.version)
-        last = licensed_until(state.license, feature, seats.commuters + more, *which)
-        if len(self._licenses.terms.groups(feature)) > 1:
-            # The other codes count toward `last`, but cannot take over these seats.
-            own = (group.code.expires for group in self._find_own_codes(id, feature, CodeFilter()))
-            last = min(filter(None, (last, *own)), default=None)
-        return until_s if last is None else min(until_s, self._end_of_day_s(last))
-
-    def _end_of_day_s(self, day: date) -> int:
-        state = self._state
-        return (state.time_s // _DAY_S + (day - state.pool_day).days + 1) * _DAY_S
-
-    def _max_offline_seats(
-        self, way: SeatRequest, rule: PolicyRule | None, *, of_product: bool
-    ) -> int | None:
-        """Return how many seats the users matched by `rule` may have offline in total.
-
-        Return None if there is no limit.
-        """
-        seats = self._state.table.features.get(way.feature)
+    def _find_policy_limits(
+        self, kept: PoolHeldSeats, client: ClientInfo | None, rule: PolicyRule | None
+    ) -> HoldLimits:
+        """Return the policy's limits on the seats of a holder, whose offline rule is `rule`."""
+        feature, name, rules = kept.feature, kept.requested_feature, self._rules
+        seats = self._state.table.features.get(feature)
+        demands = [rules.quota_demand(feature, client, name if kept.product else "")]
+        demands += [rules.product_demand(name, client)] if kept.product else []
+        policy = tuple(limit for each in demands if each for limit in each.limits)
         if rule is None or seats is None or (rule.seats == MAX_SEATS and not rule.kept):
-            return None
-        total = seats.deployed
-        if of_product and way.price is not None:
-            price = way.price.price
-            units = price.units_for(1)
-            total = min(price.cap or MAX_SEATS, total // units if units else MAX_SEATS)
-        return min(rule.seats, max(0, total - rule.kept))
+            return HoldLimits(policy=policy)
+        # A rule for the product counts its seats, whether they are its own or paid for.
+        is_own_rule = rule is rules.find_rule("offline", name, client)
+        counts_product, total = is_own_rule and self._pricing.is_product(name), seats.deployed
+        paid = kept.product and self._licenses.terms.price_of(feature, kept.product)
+        if counts_product and paid:
+            units = paid.price.units_for(1)
+            total = min(paid.price.cap or MAX_SEATS, total // units if units else MAX_SEATS)
+        return HoldLimits(min(rule.seats, max(0, total - rule.kept)), counts_product, policy)
+
+    def _add_license_limits(
+        self, limits: HoldLimits, id: str, kept: PoolHeldSeats, wanted: CodeFilter, vendor: str
+    ) -> HoldLimits | Problem:
+        """Add the holder's named place, and the codes of the `vendor` whose proof it has."""
+        state, keys = self._state, self._licenses.vendor_keys
+        wanted = structs.replace(wanted, vendors=(vendor,) if vendor else None)
+        selection = self._codes.select(kept.feature, wanted)
+        place = find_place(state, kept.feature, kept.client.user, selection, id)
+        if isinstance(place, Problem):
+            return place
+        codes = (
+            c for c in state.license.codes if c.feature in (kept.feature, kept.requested_feature)
+        )
+        signed = (short_signature(code) for code in codes if vendor_of(code, keys) == vendor)
+        return replace(limits, signed=tuple(signed) if vendor else None, place=place)
 
     def _describe_policy_rule(self, rule: PolicyRule | None) -> str:
         if rule is None:
@@ -525,22 +584,13 @@ class OfflineCheckoutHandler:
         """Move a checkout's seats from this server to the replicated state, for offline use."""
         grants, ids = self._grants, [command.id]
         future = transfer_checkouts(grants, self._context.proposer, ids, command, ends=True)
-        return (
-            self._in_progress_error() if future is None else await self._await_commit(future, None)
-        )
+        if future is None:
+            return self._in_progress_error()
+        return await wait_for_outcome(future, None) or self._responses.commit_error()
 
-    async def _commit_command(self, command: ExtendKept | EndKept) -> CommandOutcome | Problem:
-        return await self._await_commit(self._context.proposer.submit(command))
-
-    async def _await_commit(
-        self, future: asyncio.Future[CommandOutcome], timeout_s: float | None = _COMMIT_TIMEOUT_S
-    ) -> CommandOutcome | Problem:
-        if not await _wait_without_canceling(future, timeout_s) or future.exception() is not None:
-            return self._responses.failover_error(
-                DenialCode.NO_QUORUM,
-                f"{self._context.name} cannot commit to the Raft log right now",
-            )
-        return future.result()
+    async def _commit_command(self, command: Command) -> CommandOutcome | Problem:
+        outcome = await wait_for_outcome(self._context.proposer.submit(command))
+        return outcome or self._responses.commit_error()
 
     # -- signed tickets -----------------------------------------------------------------------
 
@@ -548,15 +598,13 @@ class OfflineCheckoutHandler:
         self, id: str, kept: PoolHeldSeats, machine: list[str]
     ) -> OfflineSeat:
         version, options = self._licenses.terms_for_checkout(id, kept.feature)
-        wanted, product = self._filter_for_ticket(id, kept), kept.product
-        group: CodeGroup | LicensedPrice | None = self._codes.find_proving_group(
-            id, kept.feature, wanted
-        )
+        group, product = self._find_proving_code(id, kept), kept.product
+        selection = self._codes.select(kept.feature, self._filter_for_ticket(id, kept))
+        if not has_proved_place(self._state, kept.feature, kept.client.user, selection, id):
+            group = None
         if product is not None:
             price = self._licenses.terms.price_of(kept.feature, product)
             version, options = (price.code.version, price.options) if price else (None, {})
-            has_units = group or not kept.count
-            group = self._find_proving_price(kept, product, wanted) if has_units else None
         if group is not None:
             version, options = group.code.version, group.code.program_options
         key = self._signer.key
@@ -584,6 +632,14 @@ class OfflineCheckoutHandler:
             seat.paid = FeatureCount(kept.feature, kept.count)
         return seat
 
+    def _find_proving_code(self, id: str, kept: PoolHeldSeats) -> CodeGroup | LicensedPrice | None:
+        """Return the license code that a ticket shows: for a product, its price code."""
+        wanted = self._filter_for_ticket(id, kept)
+        group = self._codes.find_proving_group(id, kept.feature, wanted)
+        if kept.product is not None and (group or not kept.count):
+            return self._find_proving_price(kept, kept.product, wanted)
+        return group
+
     def _find_proving_price(
         self, kept: PoolHeldSeats, product: Product, wanted: CodeFilter
     ) -> LicensedPrice | None:
@@ -609,6 +665,13 @@ class OfflineCheckoutHandler:
 
 _WRONG_KEY_ERROR = Problem(404, DenialCode.NOT_FOUND, "this pool has no such offline checkout")
 _ENDED_ERROR = Problem(409, DenialCode.REMOVED, "this offline checkout has ended")
+
+
+def _no_place_error(kept: PoolHeldSeats) -> Problem:
+    summary = f"licensed to named users, and no place is free for {kept.client.user}"
+    return build_feature_denial(
+        403, DenialCode.NOT_LICENSED, kept.feature, summary, cause=NAMED_USERS
+    )
 
 
 def _wrong_machine_error(kept: PoolHeldSeats) -> Problem:

@@ -6,13 +6,16 @@ checkout. `alternatives` tries the requests in turn if there are several.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 from msgspec import UNSET, structs
 
+from licraft.core import admission
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.leveling import make_member
 from licraft.core.license import CodeStatus
+from licraft.core.licensed_prices import LicensedPrice, find_current_price
 from licraft.core.pool_held_seats import PoolHeldSeats, booked_seats_id
 from licraft.core.prices import Price, Product, ProductClaim, ProductDemand
 from licraft.core.product_version import covers_version
@@ -31,7 +34,6 @@ from licraft.server.license.code_selection import (
     has_options,
 )
 from licraft.server.license.manager import LicenseManager
-from licraft.server.license.prices import LicensedPrice
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.seats.reusable_seat_offers import make_group_name
 from licraft.util.user_host_matching import is_same_host, is_same_user, user_host_key
@@ -106,9 +108,10 @@ class Pricing:
     def _list_payments(
         self, asked: CheckoutRequest, may_level: bool, wanted: CodeFilter | None
     ) -> list[SeatRequest]:
-        """Return a request for the feature's own seats if it has any, and one for each price."""
-        if asked.booking and (step := self._price_job_step(asked, asked.booking)) is not None:
-            return [step]
+        """Return a request for each way to pay: booked seats, own seats and each price."""
+        steps = self._list_job_steps(asked) if asked.booking else []
+        if steps and self._is_booked(asked):
+            return steps
         seats = self._state.table.features.get(asked.feature)
         has_own = seats is not None and seats.status is CodeStatus.VALID
         prices, is_proved = self._select_prices(asked, wanted)
@@ -121,7 +124,19 @@ class Pricing:
         found: list[SeatRequest] = [request_own_seats(asked)] if has_own or not prices else []
         for price in prices:
             found.append(self._build_request(asked, price, may_level))
-        return found
+        if asked.booking and self._is_booked(asked):
+            found[0].booking = UNSET  # Its booking cannot pay for it.
+        return sorted(steps + found, key=_rank_by_cost)
+
+    def list_choices(self, parts: Sequence[CheckoutRequest]) -> list[list[SeatRequest]]:
+        """Return the ways for each of several features. A suite that serves more comes first."""
+        choices = [self.list_alternatives(part) for part in parts]
+        users = Counter(way.member.group for ways in choices for way in ways if way.member)
+
+        def rank(way: SeatRequest) -> tuple[int, int]:
+            return _rank_by_cost(way), -users[way.member.group] if way.member else -1
+
+        return [sorted(ways, key=rank) for ways in choices]
 
     def _select_prices(
         self, asked: CheckoutRequest, wanted: CodeFilter | None = None
@@ -189,13 +204,8 @@ class Pricing:
         self, feature: str, product: Product, vendors: tuple[str, ...]
     ) -> LicensedPrice | None:
         """Return the vendors' price that a holder has paid, or else the one that succeeds it."""
-        alike = [
-            each
-            for each in self._signer.provable_prices(product.feature, vendors)
-            if each.price.paid_with == feature
-            and covers_version(each.code.version, product.version)
-        ]
-        return next((each for each in alike if each.key == product.terms), next(iter(alike), None))
+        prices = self._signer.provable_prices(product.feature, vendors)
+        return find_current_price(prices, feature, product)
 
     def find_proving_price(
         self, feature: str, units: int, product: Product, vendors: tuple[str, ...], *, is_held: bool
@@ -231,8 +241,10 @@ class Pricing:
     def update(self, request: SeatRequest, *, may_level: bool) -> SeatRequest | Problem:
         """Return a waiting request at the current price, or a denial if that price is gone."""
         asked = request.asked
-        if asked.booking and (step := self._price_job_step(asked, asked.booking)) is not None:
-            return structs.replace(step, id=request.id)
+        is_step = asked.booking and (request.booking or self._is_booked(asked))
+        if is_step and (steps := self._list_job_steps(asked)):
+            alike = [step for step in steps if step.price == request.price] or steps
+            return structs.replace(alike[0], id=request.id)
         if request.price is None or request.is_fixed:
             return request
         new = self.find_request(asked, request.feature, request.price.key, may_level=may_level)
@@ -264,28 +276,44 @@ class Pricing:
 
     # -- bookings -----------------------------------------------------------------------------
 
-    def _price_job_step(self, asked: CheckoutRequest, job: str) -> SeatRequest | None:
-        """Return the request for a step's part of a booking, or None if there is no booking."""
-        booking = self._state.bookings.get(job)
-        if booking is None or asked.feature not in booking.features:
-            return None
-        kept = self._state.kept.get(booked_seats_id(job, asked.feature))
-        if kept is None:  # It has not begun, and the step waits in the queue of some feature.
-            prices = (
-                [] if asked.feature in self._state.table.features else self._select_prices(asked)[0]
+    def _is_booked(self, asked: CheckoutRequest) -> bool:
+        """Return whether the request's job has booked the feature by its own name."""
+        booking = self._state.bookings.get(asked.booking or "")
+        return booking is not None and asked.feature in booking.features
+
+    def _list_job_steps(self, asked: CheckoutRequest) -> list[SeatRequest]:
+        """Return the ways in which a job's booking can pay for a request, at the real prices."""
+        state, job = self._state, asked.booking or ""
+        booked, prices = (
+            state.kept.get(booked_seats_id(job, asked.feature)),
+            self._select_prices(asked)[0],
+        )
+        if booked is not None and booked.product is None:
+            return [request_own_seats(asked)]
+        steps = [
+            structs.replace(self._build_request(asked, each, False), booking=job) for each in prices
+        ]
+        if booked is not None and booked.product is not None:
+            paid = find_current_price(
+                self._licenses.terms.licensed_prices(asked.feature), booked.feature, booked.product
             )
-            return (
-                self._build_request(asked, prices[0], False) if prices else request_own_seats(asked)
-            )
-        if kept.product is None:
-            return request_own_seats(asked)
-        step = self.find_request(asked, kept.feature, kept.product.terms, may_level=False)
-        if step and step.price and step.product:  # The price may have risen since the booking.
-            is_table = bool(step.price.price.steps)
-            share = kept.count if is_table else kept.count * asked.count // kept.product.seats
-            step.count = min(step.count, share)
-            step.product = step.product._replace(terms=kept.product.terms)
-        return step or request_own_seats(asked)
+            steps = [step for step in steps if step.feature == booked.feature]
+            if asked.count <= booked.product.seats:  # Otherwise, the booking denies it.
+                steps = [step for step in steps if step.count <= booked.count]
+            same = [step for step in steps if paid and step.price and step.price.key == paid.key]
+            others = [step for step in steps if step not in same]
+            return same + others if state.version >= admission.SINCE else same
+        if self._is_booked(asked):  # It has not begun, and the step waits in some feature's queue.
+            has_own = asked.feature in state.table.features or not steps
+            return [request_own_seats(asked)] if has_own else steps[:1]
+        return [step for step in steps if self._has_booked_units(step, job)]
+
+    def _has_booked_units(self, step: SeatRequest, job: str) -> bool:
+        booked = self._state.kept.get(booked_seats_id(job, step.feature))
+        if booked is None or self._state.version < admission.SINCE:
+            return False
+        user = step.client.user if step.client else ""
+        return 0 < step.count <= booked.count and is_same_user(booked.client.user, user)
 
     def price_booking(self, kept: PoolHeldSeats, seats: int) -> int | None:
         """Return the units that booked seats of a product would cost if there were `seats`."""
@@ -337,6 +365,14 @@ class Pricing:
         return build_feature_denial(403, DenialCode.NOT_LICENSED, feature, summary)
 
 
+def _rank_by_cost(way: SeatRequest) -> int:
+    """Put first what the user has already paid for, wholly or in part."""
+    is_discounted = way.member is not None and way.count < way.member.units
+    if is_discounted:
+        return 3 if way.count else 0
+    return 2 if way.product is None else 1 if way.booking else 4
+
+
 def _make_request(
     asked: CheckoutRequest, units: int, price: LicensedPrice, product: Product
 ) -> SeatRequest:
@@ -348,7 +384,7 @@ def _make_request(
         asked.id or "",
         asked.client,
         asked.nonce,
-        asked.booking,
+        UNSET,
         None,
         UNSET,
         product,

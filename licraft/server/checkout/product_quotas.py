@@ -6,10 +6,11 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from licraft.core.admission import Quota, QuotaKind
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.prices import Product, ProductClaim, ProductDemand
-from licraft.core.quota import ProductQuota, ProductQuotaKind, QuotaClaim
+from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import PRODUCT_CAP, Problem
@@ -28,11 +29,12 @@ def find_product_demand(
     if product is None or price is None:
         return None
     policy = rules.product_demand(product.feature, request.client) if state.rights.policy else None
-    is_capped = product.feature in state.table.features[request.feature].capped_products
-    if policy is None and request.member is None and not is_capped:
+    is_counted = product.feature in state.table.features[request.feature].capped_products
+    is_counted |= bool(request.booking)  # A job step's price may not be that of its booking.
+    if policy is None and request.member is None and not is_counted:
         return None
     claim = request.member or ProductClaim(product.feature, product.seats, price.key)
-    if policy is None and not is_capped:
+    if policy is None and not is_counted:
         return ProductDemand(claim, owner=request.owner)
     others = (each.key for each in terms.licensed_prices(product.feature) if each.key != price.key)
     return ProductDemand(
@@ -80,21 +82,21 @@ def satisfies_product_demand(claim: QuotaClaim, demand: ProductDemand | None) ->
     return is_same and has.group == needs.group and bool(has.keys or not needs.keys)
 
 
-def build_cap_denial(product: Product, quota: ProductQuota, policy: int) -> Problem:
+def build_cap_denial(product: str, quota: Quota, policy: int) -> Problem:
     """Build the denial for a request that a product's cap or price table has no room for."""
-    used = quota.most - quota.room
-    asked = f"{product.seats} requested" if product.seats > 1 else "none left"
+    used = quota.used
+    asked = f"{quota.needed} requested" if quota.needed > 1 else "none left"
     match quota.kind:
-        case ProductQuotaKind.RESERVED:
+        case QuotaKind.RESERVED_CAP:
             summary = (
                 f"the rest of its {quota.most} seats is reserved for others by policy {policy}"
             )
-            return build_feature_denial(403, DenialCode.LIMIT_REACHED, product.feature, summary)
-        case ProductQuotaKind.TABLE:
+            return build_feature_denial(403, DenialCode.LIMIT_REACHED, product, summary)
+        case QuotaKind.TABLE:
             summary = (
                 f"{asked}, this group already runs {used} and its price table ends at {quota.most}"
             )
-        case ProductQuotaKind.MEMBERS:
+        case QuotaKind.MEMBERS:
             summary = f"this group already has {quota.most} programs, which is the most allowed"
         case _:
             summary = (
@@ -103,7 +105,7 @@ def build_cap_denial(product: Product, quota: ProductQuota, policy: int) -> Prob
     return build_feature_denial(
         409,
         DenialCode.NO_SEATS,
-        product.feature,
+        product,
         summary,
         in_use=used,
         deployed=quota.most,

@@ -10,26 +10,25 @@ order, so that later, smaller requests do not overtake a large one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Iterator
+from collections.abc import Collection, Hashable, Sequence
 from dataclasses import dataclass
 
 from msgspec import structs
 
-from licraft.core.license_terms import choose_terms
-from licraft.core.pool_held_seats import booked_seats_id
-from licraft.core.quota import ProductQuotaKind, QuotaState
+from licraft.core.admission import Quota, QuotaKind, iter_quotas
+from licraft.core.quota import QuotaState
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
+from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.server.license.code_selection import CodeSelector
 from licraft.server.seats.quota_waiters import QuotaWaiterRegistry, limit_quota_name
 from licraft.server.seats.waiters import QueueOrder
 
-_Fits = Callable[[int], bool]
-"""A predicate that says whether a quota has room for a given number of additional seats."""
+_RESERVED = "reserved"
+_CAPS = (QuotaKind.CAP, QuotaKind.MEMBERS, QuotaKind.TABLE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,9 +56,9 @@ class QuotaChecker:
         replicated: ReplicatedState,
         quota_waiters: QuotaWaiterRegistry,
         steps: JobStepManager,
-        codes: CodeSelector,
+        claimer: QuotaClaimer,
     ) -> None:
-        self._codes = codes
+        self._claimer = claimer
         self._replicated = replicated
         self._quota_waiters = quota_waiters
         self._steps = steps
@@ -78,142 +77,131 @@ class QuotaChecker:
         `order` is its queue position, and `awaited` lists the quotas that it is already waiting on.
         If `overtakes` is true, room is left only for earlier requests that would fit right now.
         """
-        is_gone = request.feature not in self._replicated.state.table.features
-        if is_gone or (plan.demand is None and plan.kind is not GrantKind.BOOKED):
+        state, demand = self._replicated.state, plan.demand
+        if request.feature not in state.table.features:
             return _UNLIMITED
-        count = max(0, request.count - plan.freed)
-        limits = [(*quota, count) for quota in self._iter_quotas(request, plan)]
-        caps: set[str] = set()
-        for kind, name, fits, seats in self._iter_product_quotas(request, plan):
-            limits.append((name, WaitReason.LIMIT, fits, seats))
-            if kind not in (ProductQuotaKind.LIMIT, ProductQuotaKind.RESERVED):
-                caps.add(name)
-        names = tuple(name for name, _, _, _ in limits)
-        for name, reason, fits, seats in limits:
-            if not fits(seats):
+        if plan.kind is GrantKind.BOOKED:
+            entry = self._steps.find_booked_entry(request)
+            if entry and entry not in state.kept:  # The booking has not begun.
+                return QuotaCheckResult((entry,), (entry, request.count), WaitReason.BOOKING)
+            demand, old_ids = self._steps.find_demand(request, entry) if entry else None, [entry]
+        else:
+            old_ids = [plan.checkout.id] if plan.checkout else []
+        if demand is None:
+            return _UNLIMITED
+        if plan.freed < 0:
+            request = structs.replace(request, count=request.count - plan.freed)
+        quotas = self._list_quotas(request, demand, old_ids)
+        reserved = quotas.pop(_RESERVED, None)
+        for name, quota in quotas.items():
+            if quota.is_short:
                 # A request that has lost its groups must notice when the excess is gone.
-                blocker = (name, seats, "excess") if plan.is_over_quota else (name, seats)
-                return QuotaCheckResult((name,), blocker, reason, name in caps)
-        for name, _, fits, seats in limits:
-            if seats and not fits(seats + self._quota_waiters.seats_ahead(name, order, fits)):
+                blocker = (
+                    (name, quota.needed, "excess") if plan.is_over_quota else (name, quota.needed)
+                )
+                return QuotaCheckResult((name,), blocker, _wait_reason(quota), quota.kind in _CAPS)
+        for name, quota in quotas.items():
+            seats = quota.needed
+            if seats > 0 and seats + self._seats_ahead(name, order, quota.room) > quota.room:
                 # The earlier request may turn out to be blocked, so keep this request's position on
                 # its other quotas.
-                kept = [each for each in names if each != name and each in awaited]
-                return QuotaCheckResult((name, *kept), (name, seats, *kept), is_at_cap=name in caps)
-        if plan.demand is None or not plan.demand.reserved or not count:
-            return QuotaCheckResult(names)
-        quota_check = self._check_reservations(
-            request.feature, count, plan.demand, order, overtakes=overtakes
-        )
-        return (
-            quota_check if quota_check.blocker else QuotaCheckResult((*names, *quota_check.quotas))
-        )
+                kept = [each for each in quotas if each != name and each in awaited]
+                return QuotaCheckResult(
+                    (name, *kept), (name, seats, *kept), is_at_cap=quota.kind in _CAPS
+                )
+        if reserved is None or (reserved.needed <= 0 and not reserved.is_short):
+            return QuotaCheckResult(tuple(quotas))
+        result = self._check_reservations(request, reserved, demand, order, overtakes=overtakes)
+        return result if result.blocker else QuotaCheckResult((*quotas, *result.quotas))
 
     def has_earlier_waiter(self, quota_check: QuotaCheckResult, order: QueueOrder) -> bool:
         """Return whether an earlier request is waiting on any of the checked quotas."""
         return any(self._quota_waiters.seats_ahead(quota, order) for quota in quota_check.quotas)
 
-    def _iter_quotas(
-        self, request: SeatRequest, plan: GrantPlan
-    ) -> Iterator[tuple[str, WaitReason, _Fits]]:
-        """Yield the name, wait reason and capacity test of each quota other than reservations."""
-        state, feature, demand = self._replicated.state, request.feature, plan.demand
-        rights, versions = state.rights, state.table.features[feature].versions
-        if demand is None:
-            job = request.booking or ""
+    def _list_quotas(
+        self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str]
+    ) -> dict[str, Quota]:
+        """Return a request's quotas, by the names under which requests wait for them.
 
-            def is_booked(count: int) -> bool:
-                return (
-                    self._steps.check_availability(structs.replace(request, count=count), job)
-                    is None
-                )
+        What the replaced claims free is taken off both the room and the need, because a request
+        does not queue behind others for seats that it already has.
+        """
+        state, found = self._replicated.state, dict[str, Quota]()
+        for quota in iter_quotas(state, self._claimer.build_claim(request, demand, old_ids)):
+            known = found.get(name := _name_quota(request.feature, demand, quota))
+            is_units = quota.kind is QuotaKind.BOOKED_UNITS  # Steps wait with their units.
+            if known is None or (
+                not known.is_short and (is_units or quota.is_short or quota.room < known.room)
+            ):
+                found[name] = quota
+        for name, alone in self._list_quotas(request, demand, ()).items() if old_ids else ():
+            if name in found:
+                quota = found[name]
+                needed = quota.needed - (quota.room - alone.room)
+                found[name] = quota._replace(room=alone.room, needed=needed)
+        return found
 
-            yield (
-                booked_seats_id(job, request.product_name or feature),
-                WaitReason.BOOKING,
-                is_booked,
-            )
-            return
-        for key, most in demand.limits:
-            yield (
-                limit_quota_name(key, most),
-                WaitReason.LIMIT,
-                _make_capacity_test(most - rights.counts.get(key, 0)),
-            )
-        if (version := demand.version) is not None:
-            newer, keys = demand.newer, demand.keys
-
-            def is_licensed(count: int) -> bool:
-                asked = feature, versions, version, count
-                return not (
-                    rights.find_version_shortage(*asked)
-                    or rights.count_blocking_reserved_seats(*asked, newer, keys, state.version)
-                )
-
-            own = "".join(f" {key}" for key, _ in newer if key in keys)
-            yield f"{feature}/version {version}{own}", WaitReason.VERSION, is_licensed
-        if demand.proofs is not None:
-            left = demand.proofs - rights.proofs.get(feature, 0)
-            yield f"{feature}/proved {demand.proofs}", WaitReason.SEATS, _make_capacity_test(left)
-        if (terms := demand.terms) is not None:
-            free = self._codes.free_seats(feature, terms, plan.checkout.id if plan.checkout else "")
-            # The caller subtracts the seats of a replaced checkout, which `free` includes.
-            freed, is_proved = max(0, min(plan.freed, request.count)), bool(terms.provable)
-
-            def has_terms(count: int) -> bool:
-                return bool(choose_terms(free, count + freed, proved=is_proved))
-
-            yield f"{feature}/terms {terms.name}", WaitReason.SEATS, has_terms
-
-    def _iter_product_quotas(
-        self, request: SeatRequest, plan: GrantPlan
-    ) -> Iterator[tuple[ProductQuotaKind, str, _Fits, int]]:
-        """Yield each product quota's kind, name and capacity test, and the seats to fit."""
-        demand, old_id = (
-            plan.demand.product if plan.demand else None,
-            plan.checkout.id if plan.checkout else "",
-        )
-        if demand is None:
-            return
-        for quota in self._replicated.state.rights.iter_product_quotas(
-            request.feature, demand, old_id
-        ):
-            is_limit = quota.kind is ProductQuotaKind.LIMIT
-            name = limit_quota_name(quota.key, quota.most) if is_limit else quota.key
-            seats = demand.claim.seats
-            fits = _make_capacity_test(quota.room)
-            # A request that takes the place of another checkout does not queue behind others.
-            yield quota.kind, name, fits, 0 if old_id and fits(seats) else seats
+    def _seats_ahead(self, name: str, order: QueueOrder, room: int | None) -> int:
+        """Return the seats of earlier requests for a quota; with `room`, only of those that fit."""
+        fits = None if room is None else lambda seats: seats <= room
+        return self._quota_waiters.seats_ahead(name, order, fits)
 
     def _check_reservations(
-        self, feature: str, count: int, demand: QuotaDemand, order: QueueOrder, *, overtakes: bool
+        self,
+        request: SeatRequest,
+        quota: Quota,
+        demand: QuotaDemand,
+        order: QueueOrder,
+        *,
+        overtakes: bool,
     ) -> QuotaCheckResult:
         """Check the request against the seats reserved for its group plus the unreserved seats."""
-        state, reserved = self._replicated.state, demand.reserved
-        rights, in_service = state.rights, state.table.features[feature].deployed
+        rights, reserved = self._replicated.state.rights, demand.reserved
+        count, in_service = quota.needed, quota.most
         own, common = next(key for key, _ in reserved if key in demand.keys), reserved[-1][0]
-        if QuotaState().find_exceeded_quota(count, in_service, demand.keys, (), reserved):
-            return QuotaCheckResult((), (own, count), WaitReason.RESERVATION)  # It can never fit.
-
-        def fits(seats: int) -> bool:
-            return not rights.find_exceeded_quota(
-                seats, in_service, demand.keys, (), reserved, state.version
-            )
-
-        counted = fits if overtakes else None
-        names, ahead = [own], self._quota_waiters.seats_ahead(own, order, counted)
-        if (
-            own != common
-            and count + ahead > rights.idle_reserved_seats(in_service, in_service, reserved)[own]
-        ):
+        all_idle = QuotaState().idle_reserved_seats(in_service, in_service, reserved)
+        if request.count > in_service - sum(all_idle.values()) + all_idle[own]:
+            return QuotaCheckResult(
+                (), (own, request.count), WaitReason.RESERVATION
+            )  # It never fits.
+        room = quota.room if overtakes else None
+        names, ahead = [own], self._seats_ahead(own, order, room)
+        own_idle = rights.idle_reserved_seats(in_service, in_service, reserved)[own]
+        if own != common and count + ahead > own_idle:
             names.append(common)
-            ahead += self._quota_waiters.seats_ahead(common, order, counted)
-        if fits(count + ahead):
+            ahead += self._seats_ahead(common, order, room)
+        if count + ahead <= quota.room:
             return QuotaCheckResult(tuple(names))
         unused = in_service - sum(rights.counts.get(key, 0) for key, _ in reserved)
-        reason = WaitReason.RESERVATION if count <= unused and not fits(count) else WaitReason.SEATS
+        reason = WaitReason.RESERVATION if count <= unused and quota.is_short else WaitReason.SEATS
         return QuotaCheckResult(tuple(names), (own, count, overtakes), reason)
 
 
-def _make_capacity_test(most: int) -> _Fits:
-    return lambda count: count <= most
+def _name_quota(feature: str, demand: QuotaDemand, quota: Quota) -> str:
+    """Return the name of a quota in the wait queue. Servers of all releases must agree on it."""
+    match quota.kind:
+        case QuotaKind.LIMIT | QuotaKind.PRODUCT_LIMIT:
+            return limit_quota_name(quota.key, quota.most)
+        case QuotaKind.RESERVED:
+            return _RESERVED
+        case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
+            own = "".join(f" {key}" for key, _ in demand.newer if key in demand.keys)
+            return f"{feature}/version {demand.version}{own}"
+        case QuotaKind.PROOFS:
+            return f"{feature}/proved {quota.most}"
+        case QuotaKind.TERMS if demand.terms is not None:
+            return f"{feature}/terms {demand.terms.name}"
+        case _:
+            return quota.key
+
+
+def _wait_reason(quota: Quota) -> WaitReason:
+    match quota.kind:
+        case QuotaKind.SEATS | QuotaKind.BOOKING | QuotaKind.BOOKED_UNITS:
+            return WaitReason.BOOKING
+        case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
+            return WaitReason.VERSION
+        case QuotaKind.PROOFS | QuotaKind.TERMS:
+            return WaitReason.SEATS
+        case _:
+            return WaitReason.LIMIT

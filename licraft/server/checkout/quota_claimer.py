@@ -26,41 +26,37 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from licraft.core.allocation_table import FeatureSeats
-from licraft.core.command_outcomes import CommandEffect, CommandOutcome, DenialCode
+from licraft.core import admission
+from licraft.core.admission import count_booked_terms, count_others, find_shortage
+from licraft.core.command_outcomes import CommandEffect, CommandOutcome
 from licraft.core.commands import Command, EndRights, NoteRights, TakeRight
 from licraft.core.events import CheckoutMoved
 from licraft.core.ledger import LedgerCheckout
-from licraft.core.license import UNCOUNTED_SEATS
-from licraft.core.license_terms import choose_terms
 from licraft.core.pool_held_seats import (
     HoldPurpose,
-    booked_seats_id,
     is_step_checkout,
-    job_of_checkout,
 )
-from licraft.core.prices import Product, ProductClaim, ProductDemand, requested_feature
+from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import count_too_old_versions
-from licraft.core.quota import ProductQuotaKind, QuotaClaim, share_counter
+from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState, ServerStatus
-from licraft.errors import ProposalError
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
-from licraft.schema.license_proofs import parse_vendor_fingerprints
 from licraft.schema.problems import Problem
-from licraft.server.checkout.denial_helpers import build_feature_denial
+from licraft.server.checkout.named_users import restrict_terms
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.product_quotas import (
-    build_cap_denial,
     find_missing_product_claim,
     find_product_demand,
     satisfies_product_demand,
 )
+from licraft.server.checkout.quota_denials import QuotaDenials
 from licraft.server.checkout.quota_shares import QuotaShares, is_share_id
 from licraft.server.checkout.responses import ResponseBuilder
-from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.consensus.background_tasks import IntervalTimer
+from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeFilter, CodeSelector
 from licraft.server.license.manager import LicenseManager
@@ -71,7 +67,6 @@ from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.seats.transfer import propose_seat_transfer
 
-COMMIT_TIMEOUT_S = 4.0
 _SCAN_BATCH_SIZE = 500
 """The number of checkouts that one tick scans."""
 _MAX_COUNTERS_PER_COMMAND = 5_000
@@ -113,7 +108,7 @@ class QuotaClaimer:
         self._grants = grants
         self._rules = rules
         self._responses = responses
-        self._signer = signer
+        self.denials = QuotaDenials(context, grants, rules, responses, signer)
         self._codes = codes
         self._pinned: dict[str, int] = {}
         self._releasing: set[str] = set()
@@ -164,7 +159,9 @@ class QuotaClaimer:
         selection = self._codes.select(request.feature, wanted)
         if selection.needs_claim and request.count:
             proofs = selection.provable.seats if selection.provable else None
-            demand = replace(demand or QuotaDemand(), proofs=proofs, terms=selection.demand)
+            user = request.client.user if request.client else ""
+            terms = restrict_terms(self._state, request.feature, user, selection)
+            demand = replace(demand or QuotaDemand(), proofs=proofs, terms=terms)
         if request.product is not None:
             product = find_product_demand(request, self._state, self._licenses.terms, self._rules)
             if demand is not None and not request.count:
@@ -176,6 +173,34 @@ class QuotaClaimer:
         if demand is not None and claim_id and self.has_claim(claim_id, request.count, demand):
             return None
         return demand
+
+    def build_claim(
+        self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str] = ()
+    ) -> TakeRight:
+        """Return the claim that replaces those of `old_ids`, for a commit or for a dry run."""
+        state, feature = self._state, request.feature
+        claim = TakeRight(
+            self._context.name,
+            request.id,
+            feature,
+            request.count,
+            state.rights.policy,
+            demand.keys,
+            demand.limits,
+            demand.reserved,
+            demand.version,
+            demand.newer,
+            old_ids[0] if old_ids else "",
+            demand.proofs,
+            sequence=state.license.sequence if demand.terms or demand.product else 0,
+            product=demand.product,
+            also_instead_of=tuple(old_ids[1:]) if state.version >= admission.SINCE else (),
+        )
+        if demand.terms is None:
+            return claim
+        others = count_others(state, claim)
+        held, proved = others.terms.get(feature, {}), others.proved_terms.get(feature, {})
+        return replace(claim, terms=demand.terms.limits(held, proved))
 
     def has_claim(self, id: str, count: int, demand: QuotaDemand) -> bool:
         """Return whether a committed claim or share is sufficient for the checkout `id`."""
@@ -202,9 +227,7 @@ class QuotaClaimer:
 
     async def catch_up(self) -> None:
         """Wait until this server has applied all claims and releases that are already committed."""
-        await asyncio.wait(
-            [self._submit(EndRights(self._context.name, ()))], timeout=COMMIT_TIMEOUT_S
-        )
+        await wait_for_outcome(self._submit(EndRights(self._context.name, ())))
 
     def is_releasing_product(self, ids: Iterable[str]) -> bool:
         """Return whether these checkouts hold a cap or a charge that is worth waiting for.
@@ -255,31 +278,13 @@ class QuotaClaimer:
                 return effect
             if share.policy != self._state.rights.policy:
                 return CommandEffect.NONE  # `demand` is from the previous policy.
-        command = TakeRight(
-            self._context.name,
-            id,
-            request.feature,
-            request.count,
-            self._state.rights.policy,
-            demand.keys,
-            demand.limits,
-            demand.reserved,
-            demand.version,
-            demand.newer,
-            "" if old is None else old.id,
-            demand.proofs,
-            sequence=self._state.license.sequence if demand.terms or product else 0,
-            product=product,
-        )
         is_leveled = product is not None and bool(product.claim.group)
-        if demand.terms is not None:
-            if self._state.table.features[request.feature].recounts_terms:
-                if is_leveled:
-                    queue = self._grants.queue(request.feature)
-                    self._grants.end_set_aside(queue, request.count, self._grants.incarnation)
-                return CommandEffect.NONE  # The limits would be computed from incomplete counts.
-            limits = self._codes.limits(request.feature, demand.terms, command.instead_of)
-            command = replace(command, terms=limits)
+        if demand.terms is not None and self._state.table.features[request.feature].recounts_terms:
+            if is_leveled:
+                queue = self._grants.queue(request.feature)
+                self._grants.end_set_aside(queue, request.count, self._grants.incarnation)
+            return CommandEffect.NONE  # The limits would be computed from incomplete counts.
+        command = self.build_claim(request, demand, [old.id] if old else ())
         return await (self._join_group(command) if is_leveled else self._commit(command))
 
     async def _join_group(self, command: TakeRight) -> CommandEffect | Problem:
@@ -292,7 +297,7 @@ class QuotaClaimer:
             command,
             lambda _: grants.end_set_aside(queue, command.count, incarnation),
         )
-        return await self.await_effect(asyncio.shield(joining))
+        return await self.await_effect(joining)
 
     async def _commit(
         self, command: TakeRight, *, is_batched: bool = False
@@ -304,14 +309,8 @@ class QuotaClaimer:
         self, outcome: asyncio.Future[CommandOutcome]
     ) -> CommandEffect | Problem:
         """Wait for a submitted command, and return its effect or a denial that may be retried."""
-        try:
-            async with asyncio.timeout(COMMIT_TIMEOUT_S):
-                return (await outcome).effect
-        except (TimeoutError, ProposalError):
-            return self._responses.failover_error(
-                DenialCode.NO_QUORUM,
-                f"{self._context.name} cannot commit to the Raft log right now",
-            )
+        done = await wait_for_outcome(outcome)
+        return self._responses.commit_error() if done is None else done.effect
 
     def unpin_claims(self, ids: list[str]) -> None:
         """Undo `pin_claims`, and release the quota claims of checkouts not in the ledger."""
@@ -430,125 +429,11 @@ class QuotaClaimer:
 
         `old` is a checkout that will end when this one is granted, so its seats count as available.
         """
-        if request.product is not None and (denial := self._product_denial(request, demand, old)):
-            return denial
-        freed = self.seats_freed_by(request, demand, old)
-        rest = structs.replace(request, count=max(0, request.count - freed))
-        if denial := self._predict_counter_denial(rest, demand):
-            return (freed and self._predict_counter_denial(request, demand)) or denial
-        return self._terms_denial(request, demand, old)
-
-    def _product_denial(
-        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None
-    ) -> Problem | None:
-        """Return a denial if a limit, the cap or the price table of a product has no room."""
-        if demand.product is None or request.product is None:
+        if request.feature not in self._state.table.features:
             return None
-        old_id = old.id if old else ""
-        for quota in self._state.rights.iter_product_quotas(
-            request.feature, demand.product, old_id
-        ):
-            if quota.room >= request.product.seats:
-                continue
-            if quota.kind is ProductQuotaKind.LIMIT:
-                return self._build_limit_denial(
-                    request_own_seats(request.asked), quota.key, quota.most
-                )
-            return build_cap_denial(request.product, quota, self._rules.policy.number)
-        return None
-
-    def _terms_denial(
-        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None
-    ) -> Problem | None:
-        """Return a denial if the license codes that fit the request have too few free seats."""
-        terms, feature, count = demand.terms, request.feature, request.count
-        seats = self._state.table.features.get(feature)
-        if terms is None or seats is None or not count:
-            return None
-        free = self._codes.free_seats(feature, terms, old.id if old else "")
-        if choose_terms(free, count, proved=bool(terms.provable)):
-            return None
-        sold = dict(terms.provable or terms.licensed)
-        total, unused = sum(sold[key] for key in terms.eligible), sum(n for _, n in free)
-        if unused >= count:
-            detail = (
-                f"{count} requested, but the {unused} free seats belong to license codes with "
-                "different terms, which one license proof cannot cover: request fewer at a time"
-            )
-        elif total >= seats.deployed:
-            in_use, waiting = seats.deployed - unused, len(self._grants.queue(feature).waiters)
-            return self._responses.build_denial(DenialCode.NO_SEATS, seats, count, in_use, waiting)
-        else:
-            needs = [f"version {request.version}"] if request.version else []
-            which = " and ".join([*needs, *(request.options or ())]) or "this request"
-            asked = f"{count} requested" if count > 1 else "none left"
-            detail = f"{asked}, {total - unused} of {total} seats for {which} are in use"
-        return build_feature_denial(
-            409, DenialCode.NO_SEATS, feature, detail, in_use=total - unused, deployed=total
-        )
-
-    def _predict_counter_denial(self, request: SeatRequest, demand: QuotaDemand) -> Problem | None:
-        """Return a denial if a limit, a reservation, a version or the proofs have no room."""
-        rights, rules = self._state.rights, self._state.version
-        seats = self._state.table.features.get(request.feature)
-        if seats is None:
-            return None
-        in_service = seats.deployed
-        full_key = rights.find_exceeded_quota(
-            request.count, in_service, demand.keys, demand.limits, demand.reserved, rules
-        )
-        if not full_key and demand.version is not None:
-            denial = self._version_denial(request, seats, demand)
-            if denial is not None:
-                return denial
-        if not full_key:
-            return self._provable_seats_denial(request, demand)
-        most = dict(demand.limits).get(full_key)
-        policy = self._rules.policy
-        if most is None:
-            # The counters include requests that hold a claim but have no seats yet.
-            counted = sum(rights.counts.get(key, 0) for key, _ in demand.reserved)
-            in_use = min(in_service, counted)
-            free = in_service - in_use
-            if free < request.count or seats.has_unlimited_seats:
-                waiting = len(self._grants.queue(request.feature).waiters)
-                return self._responses.build_denial(
-                    DenialCode.NO_SEATS, seats, request.count, in_use, waiting
-                )
-            idle = rights.idle_reserved_seats(in_service, free, demand.reserved)
-            kept = sum(count for key, count in idle.items() if key not in demand.keys)
-            asked = f"{request.count} requested, " if request.count > 1 else ""
-            detail = (
-                f"{asked}{free - kept} of {in_service} seats are free, and {kept} "
-                f"{'is' if kept == 1 else 'are'} reserved for others by policy {policy.number}"
-            )
-            return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
-        return self._build_limit_denial(request, full_key, most)
-
-    def _build_limit_denial(self, request: SeatRequest, full_key: str, most: int) -> Problem:
-        rights, policy = self._state.rights, self._rules.policy
-        used, rule = rights.counts.get(full_key, 0), policy.rule_for_quota_key(full_key)
-        who = "this group"
-        if request.client and rule is None:
-            by_host = full_key.startswith(f"{request.feature}/host ")
-            who = request.client.host if by_host else request.client.user
-        whose = f"`{rule}` in line {rule.line} of" if rule else "the per-user or per-host limit in"
-        has = f"{who} has {used} {'seat' if used == 1 else 'seats'}"
-        detail = f"{has}, and is limited to {most} by {whose} policy {policy.number}"
-        if shared := rights.counts.get(share_counter(full_key)):
-            detail += f"; {shared} of them may be unused on a server that is not responding"
-        return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
-
-    def seats_freed_by(
-        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None
-    ) -> int:
-        """Return how many seats ending the checkout `old` frees in every quota of `demand`."""
-        if old is None or old.feature != request.feature:
-            return 0
-        if old.id in self.shares.by_checkout:
-            return 0  # Its share still counts, until it has been returned.
-        claim = self._state.rights.held.get(old.id)
-        return old.count if claim is None or set(demand.keys) <= set(claim.keys) else 0
+        claim = self.build_claim(request, demand, [old.id] if old else ())
+        shortage = find_shortage(self._state, claim)
+        return shortage and self.denials.explain(request, demand, shortage)
 
     def max_claimable_seats(self, request: SeatRequest, demand: QuotaDemand, most: int) -> int:
         """Return the largest seat count, up to `most`, whose quota claim would succeed now."""
@@ -557,61 +442,6 @@ class QuotaClaimer:
             return self.predict_denial(structs.replace(request, count=count), demand) is not None
 
         return bisect_left(range(1, most + 1), True, key=refused)
-
-    def _provable_seats_denial(self, request: SeatRequest, demand: QuotaDemand) -> Problem | None:
-        """Return a denial if too few of the free seats can get the required license proof."""
-        proved = self._state.rights.proofs.get(request.feature, 0)
-        if demand.proofs is None or proved + request.count <= demand.proofs:
-            return None
-        provable = self._signer.provable_seats(
-            request.feature, parse_vendor_fingerprints(request.nonce or "")
-        )
-        if not provable.other_seats:
-            seats, waiting = (
-                self._state.table.features[request.feature],
-                len(self._grants.queue(request.feature).waiters),
-            )
-            return self._responses.build_denial(
-                DenialCode.NO_SEATS, seats, request.count, proved, waiting
-            )
-        asked = f"{request.count} requested" if request.count > 1 else "none left"
-        detail = (
-            f"{asked}, {proved} of the {provable.seats} seats that this application trusts are "
-            "in use: its vendor bound them to this pool's key, but not the other "
-            f"{'seats' if provable.other_seats >= UNCOUNTED_SEATS else provable.other_seats}"
-        )
-        return build_feature_denial(
-            409,
-            DenialCode.NO_SEATS,
-            request.feature,
-            detail,
-            in_use=proved,
-            deployed=provable.seats,
-        )
-
-    def _version_denial(
-        self, request: SeatRequest, seats: FeatureSeats, demand: QuotaDemand
-    ) -> Problem | None:
-        """Return a denial if the remaining seats are for older versions or reserved for others."""
-        rights, feature, versions = self._state.rights, seats.feature, seats.versions
-        version, count = request.version or "", request.count
-        asked = feature, versions, version, count
-        place = rights.find_version_shortage(*asked)
-        if not place and rights.count_blocking_reserved_seats(
-            *asked, demand.newer, demand.keys, self._state.version
-        ):
-            detail = f"the free seats for version {version} are reserved for others"
-            policy = self._rules.policy.number
-            return build_feature_denial(
-                403, DenialCode.LIMIT_REACHED, feature, f"{detail} by policy {policy}"
-            )
-        if not place:
-            return None
-        in_use = rights.count_newer_version_seats(feature, versions, place)
-        everywhere = (self._grants.in_use(name).get(feature, 0) for name in self._state.servers)
-        return self._responses.build_version_denial(
-            seats, place, request.count, in_use, sum(everywhere)
-        )
 
     # -- scans --------------------------------------------------------------------------------
 
@@ -707,6 +537,7 @@ class QuotaClaimer:
             return None  # The state machine counts leased seats itself.
         claim = self._state.rights.held.get(id, _NO_CLAIM)
         terms = self._codes.terms_to_backfill(kept.feature, claim, None)
+        terms = terms if count_booked_terms(self._state, kept) else None
         missing = _MissingClaim(id, kept.feature, kept.count, (), terms)
         return self._add_missing_keys(missing, claim, ClientInfo(*kept.client), kept.product)
 
@@ -716,11 +547,8 @@ class QuotaClaimer:
         share = self.shares.by_checkout.get(id)
         if share is not None and not share.is_closed:
             return None
-        if (
-            booked_seats_id(job_of_checkout(id), requested_feature(feature, product))
-            in self._state.kept
-        ):
-            return None  # This is a job step, and its booking is already counted.
+        if entry := self._state.find_lending_entry(id):
+            return self._missing_claim_for_step(checkout, entry)
         claim, seats = (
             self._state.rights.held.get(id, _NO_CLAIM),
             self._state.table.features.get(feature),
@@ -742,6 +570,18 @@ class QuotaClaimer:
         return (
             _MissingClaim(id, feature, checkout.count, (), None) if uncounted or elsewhere else None
         )
+
+    def _missing_claim_for_step(self, step: LedgerCheckout, entry: str) -> _MissingClaim | None:
+        """A job step's booking is counted for it, unless the step's product spends booked units."""
+        state, client = self._state, ClientInfo(*step.client)
+        if step.product is None or state.kept[entry].product is not None:
+            return None
+        own = find_missing_product_claim(
+            step.id, step.feature, step.product, client, state, self._rules
+        )
+        if own is None:
+            return None
+        return _MissingClaim(step.id, step.feature, step.count, (), None, product=own)
 
     def _add_missing_keys(
         self, missing: _MissingClaim, claim: QuotaClaim, client: ClientInfo, product: Product | None
@@ -798,7 +638,7 @@ class QuotaClaimer:
             return False
         if is_share_id(id):
             return self._is_ledger_counted and id not in self.shares.by_id
-        return not self._has_checkout(id)
+        return not (self._has_checkout(id) or self._state.find_lending_entry(id))
 
     def _has_checkout(self, id: str) -> bool:
         """Return whether a checkout is in the ledger, or is being acquired or handed over."""

@@ -18,7 +18,7 @@ import msgspec
 from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
-from licraft.core.command_outcomes import CommandEffect, DenialCode
+from licraft.core.command_outcomes import CommandEffect
 from licraft.core.commands import OfferSeats
 from licraft.core.ledger import LedgerCheckout
 from licraft.schema.checkouts import (
@@ -35,10 +35,10 @@ from licraft.server.checkout.acquire_request import (
 )
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
-from licraft.server.checkout.quota_claimer import COMMIT_TIMEOUT_S
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
+from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.consensus.rpc import Rpc, msgpack_codec
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.consensus.table_publisher import is_publishing_enabled
@@ -146,14 +146,11 @@ class RemoteSeatBroker:
         # If the request is canceled, the offer is withdrawn after it commits.
         self._modes.offers.expect_seat(group)
         offering.add_done_callback(lambda _: self._modes.offers.stop_expecting_seat(group))
-        await asyncio.wait([offering], timeout=COMMIT_TIMEOUT_S)
-        effect = offering.result().effect if offering.done() and not offering.exception() else None
+        outcome = await wait_for_outcome(offering)
+        effect = outcome.effect if outcome else None
         if effect in (CommandEffect.DONE, CommandEffect.REFUSED):
             return None if effect is CommandEffect.DONE else RETRY
-        problem = self._responses.failover_error(
-            DenialCode.NO_QUORUM, f"{self._context.name} cannot commit to the Raft log right now"
-        )
-        return Denied(attempt.acquire_request.parts[0], problem)
+        return Denied(attempt.acquire_request.parts[0], self._responses.commit_error())
 
     async def try_offers(
         self, attempt: AcquireAttempt, request: SeatRequest, offers: Sequence[SeatOffer]

@@ -16,7 +16,6 @@ from licraft.core.ledger import LedgerCheckout
 from licraft.core.license import UNCOUNTED_SEATS, CodeStatus
 from licraft.core.license_expiry import UpcomingExpiry
 from licraft.core.license_terms import parse_terms
-from licraft.core.pool_held_seats import booked_seats_id, is_step_checkout, job_of_checkout
 from licraft.core.prices import Product
 from licraft.core.product_version import covers_version
 from licraft.core.server_priority_list import priority_list, priority_list_version
@@ -93,9 +92,7 @@ class ResponseBuilder:
         product = a.product
         if product is None and a.feature in self._licenses.terms.by_version:
             response.version, response.options = self._licenses.terms_for_checkout(
-                booked_seats_id(job_of_checkout(a.id), a.feature)
-                if is_step_checkout(a.id)
-                else a.id,
+                a.id,
                 a.feature,
             )
         soon = self._licenses.expiry.upcoming_expiry(a.feature)
@@ -181,6 +178,11 @@ class ResponseBuilder:
         return self.failover_error(
             DenialCode.DRAINING, f"{self._server} is {what}: try another server"
         )
+
+    def commit_error(self) -> Problem:
+        """Build the retryable error for a command whose outcome this server has not learned."""
+        detail = f"{self._server} cannot commit to the Raft log right now"
+        return self.failover_error(DenialCode.NO_QUORUM, detail)
 
     def failover_error(self, code: DenialCode, detail: str, retry_after_s: float = 1.0) -> Problem:
         """Build a 503 (or 429) error that makes the client retry at another server."""

@@ -283,8 +283,9 @@ class RetryResolver:
         self, part: CheckoutRequest, client: ClientIdentity
     ) -> LedgerCheckout | None:
         id = part.id or ""
-        if part.booking and self._steps.has_booking(part.booking, part.feature):
-            id = self._steps.step_checkout_id(part.booking, id)
+        if part.booking and part.booking in self._grants.state.bookings:
+            step = self._steps.step_checkout_id(part.booking, id)
+            id = step if self._grants.ledger.get(step) else id
         ledger, features = self._grants.ledger, (part.feature, *(part.alternatives or ()))
         known = find_client_checkout(ledger, id, client) or ledger.get(
             client_specific_id(id, client)

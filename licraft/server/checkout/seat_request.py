@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec import UNSET, Struct, UnsetType
 
+from licraft.core.licensed_prices import LicensedPrice
 from licraft.core.prices import Product, ProductClaim
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
-from licraft.server.license.prices import LicensedPrice
 
 
 class SeatRequest(Struct, gc=False):

@@ -68,7 +68,7 @@ class WaitEvaluator:
         self._steps = steps
         self._modes = modes
         self._quotas = QuotaChecker(
-            context.replicated, grants.waiting.quota_waiters, steps, admission.codes
+            context.replicated, grants.waiting.quota_waiters, steps, claimer
         )
 
     def evaluate(self, attempt: AcquireAttempt) -> WaitCondition | None:
@@ -149,11 +149,14 @@ class WaitEvaluator:
 
     def _assign_checkout_id(self, request: SeatRequest, attempt: AcquireAttempt) -> SeatRequest:
         """Return the request with the id that its checkout would get if it were granted now."""
+        if request.asked.booking:  # Whether its booking serves it can change while it waits.
+            priced = self._admission.pricing.update(request, may_level=True)
+            request = request if isinstance(priced, Problem) else priced
         id, job, asked = request.id, request.booking, request.asked
         client, ledger = attempt.acquire_request.client, self._grants.ledger
         if asked.feature in attempt.booked_ids:
             return structs.replace(request, id=attempt.booked_ids[asked.feature])
-        if job and self._steps.has_booking(job, asked.feature):
+        if job and self._steps.find_booked_entry(request):
             id = self._steps.step_checkout_id(job, id)
         elif request.product is not None:
             # Unlike other claims, that for a product cannot be shared with another server.

@@ -27,6 +27,8 @@ from licraft.replication.engine import MAX_COMMAND_BYTES, Engine
 
 log = logging.getLogger(__name__)
 
+COMMIT_TIMEOUT_S = 4.0
+"""How long a client's request waits for a commit."""
 _ATTEMPT_S = 1.0
 _PAUSE_S = 0.05
 _BATCH_DELAY_S = 0.025
@@ -299,3 +301,15 @@ def _consume_exception(future: asyncio.Future[CommandOutcome]) -> None:
     """Retrieve a future's exception, so that asyncio does not log it as never retrieved."""
     if not future.cancelled():
         future.exception()
+
+
+async def wait_for_outcome(
+    submitted: asyncio.Future[CommandOutcome], timeout_s: float | None = COMMIT_TIMEOUT_S
+) -> CommandOutcome | None:
+    """Return the outcome of a submitted command, or None if it has failed or takes too long.
+
+    The future is never canceled, because a transfer of seats is settled only by its outcome.
+    """
+    await asyncio.wait([submitted], timeout=timeout_s)
+    has_outcome = submitted.done() and not submitted.cancelled() and not submitted.exception()
+    return submitted.result() if has_outcome else None

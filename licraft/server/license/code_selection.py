@@ -23,7 +23,6 @@ from licraft.core.license_terms import (
     free_seats_within_limits,
     parse_terms,
 )
-from licraft.core.pool_held_seats import booked_seats_id, job_of_checkout
 from licraft.core.product_version import covers_version
 from licraft.core.quota import QuotaClaim, QuotaState
 from licraft.schema.checkouts import CheckoutsRequest
@@ -265,16 +264,10 @@ class CodeSelector:
         key = self.terms_of(id)
         return not key or key in self.select(feature, wanted).by_key
 
-    def restrict_to_booking(self, id: str, feature: str, demand: TermsDemand) -> TermsDemand:
+    def restrict_to_booking(self, id: str, demand: TermsDemand) -> TermsDemand:
         """Limit a job step to the options of those booked seats that no other step has proved."""
-        state, job = self._replicated.state, job_of_checkout(id)
-        # The booking may know the seats by the name of a product.
-        parts = (
-            booked_seats_id(job, name)
-            for name in (state.bookings[job].features if job in state.bookings else ())
-        )
-        lending = (part for part in parts if part in state.kept and id in state.kept[part].lent)
-        booking = next(lending, booked_seats_id(job, feature))
+        state = self._replicated.state
+        booking = state.find_lending_entry(id)
         claim, kept = state.rights.held.get(booking), state.kept.get(booking)
         if claim is None or kept is None or not claim.terms:
             return replace(demand, licensed=())

@@ -16,13 +16,15 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from licraft.core.license import CodeStatus, LicenseCode, license_code_statuses
+from licraft.core.licensed_prices import LicensedPrice, merge_price_codes
+from licraft.core.named_places import list_classes
+from licraft.core.named_users import PlaceClass
 from licraft.core.state import PoolState
 from licraft.licensing.codes import vendor_of
 from licraft.licensing.keys import VendorPublicKey
 from licraft.schema.license_proofs import Proof, ProvedSeats, encode_signed_message, proof_version
 from licraft.server.consensus.pool_key import PoolKey
 from licraft.server.context import ServerContext
-from licraft.server.license.prices import LicensedPrice, merge_price_codes
 from licraft.server.license.terms import COUNTING_MIN_VERSION, CodeGroup, group_codes
 from licraft.util.memoization import memoize_by
 
@@ -46,8 +48,8 @@ class ProvableSeats:
     """Whether seats with a proof are counted, because there are other seats or several terms."""
     signers: tuple[str, ...] = ()
     """The fingerprints of the keys that signed the codes in `groups`."""
-    named_users: int = 0
-    """How many named users those codes allow, or 0 if they allow anyone."""
+    places: tuple[PlaceClass, ...] = ()
+    """The places for named users in those codes. There are none if they allow anyone."""
 
 
 class PartlyProvableFeature(NamedTuple):
@@ -221,8 +223,9 @@ class ProofSigner:
         needs_counting = terms_differ or bool(seats and other_seats)
         # A site can lease the other seats at any moment, and would then have no counts.
         needs_counting |= state.uplink is not None and 0 < len(proving) < len(valid)
-        named_users = sum(code.named_users for code in proving)
-        return ProvableSeats(groups, seats, other_seats, needs_counting, signers, named_users)
+        return ProvableSeats(
+            groups, seats, other_seats, needs_counting, signers, list_classes(proving)
+        )
 
     def _find_proving_codes(
         self, codes: list[LicenseCode], vendors: tuple[str, ...]

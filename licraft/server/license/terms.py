@@ -11,10 +11,11 @@ from typing import Any
 
 from licraft.core.license import CodeStatus, LicenseCode, add_code_seats, license_code_statuses
 from licraft.core.license_terms import SeatTerms, parse_terms, terms_of_code
+from licraft.core.licensed_prices import LicensedPrice, find_current_price, merge_price_codes
+from licraft.core.pool_held_seats import is_step_checkout
 from licraft.core.prices import Product
 from licraft.core.product_version import count_too_old_versions, version_coverage_sort_key
 from licraft.core.state import PoolState
-from licraft.server.license.prices import LicensedPrice, merge_price_codes
 from licraft.util.value_parsing import parse_duration
 
 COUNTING_MIN_VERSION = 4
@@ -53,23 +54,38 @@ class CodeGroup:
 def group_codes(codes: Iterable[LicenseCode]) -> dict[str, CodeGroup]:
     """Group codes by the key of their terms, in the order in which their seats are handed out.
 
-    Seats that cannot get a license proof go first, then those for older versions, which leaves the
-    others for applications that need them. After that, longer and larger licenses come before
-    trials and add-ons.
+    Scarce seats are left for the applications that need them. So the most common edition goes
+    first, and within it the seats that cannot get a license proof, and then those for older
+    versions. After that, longer and larger licenses come before trials and add-ons.
     """
+    editions: dict[frozenset[tuple[str, str]], tuple[int, int, int]] = {}
     groups: dict[str, CodeGroup] = {}
     for code in codes:
         terms = terms_of_code(code)
         before = groups[terms.key].seats if terms.key in groups else 0
         seats, signature = add_code_seats(before, code), code.code.rpartition(".")[2]
         groups[terms.key] = CodeGroup(terms.key, terms, seats, code, signature)
+        total, users, position = editions.get(_edition_of(code), (0, 0, len(editions)))
+        editions[_edition_of(code)] = (
+            add_code_seats(total, code),
+            users + code.named_users,
+            position,
+        )
 
     def rank(group: CodeGroup) -> tuple[object, ...]:
         is_bound, last = group.code.pool_key is not None, group.code.expires or date.max
         version = version_coverage_sort_key(group.terms.version)
-        return is_bound, version, -last.toordinal(), -group.seats
+        total, users, position = editions[edition := _edition_of(group.code)]
+        scarcity = bool(edition), -total, -users
+        return scarcity, is_bound, version, position, -last.toordinal(), -group.seats
 
     return {group.key: group for group in sorted(groups.values(), key=rank)}
+
+
+def _edition_of(code: LicenseCode) -> frozenset[tuple[str, str]]:
+    """Return the options of a code that only the application interprets."""
+    own = SHARE, SHARE_LIMIT, LINGER, MIN_IDLE, OFFLINE
+    return frozenset(each for each in code.program_options.items() if each[0] not in own)
 
 
 class LicensedTerms:
@@ -149,13 +165,7 @@ class LicensedTerms:
 
     def price_of(self, feature: str, product: Product) -> LicensedPrice | None:
         """Return the price of a checkout that pays with `feature`, or the one that succeeds it."""
-        found = None
-        for each in self.licensed_prices(product.feature):
-            if each.key == product.terms:
-                return each
-            if found is None and each.price.paid_with == feature:
-                found = each
-        return found
+        return find_current_price(self.licensed_prices(product.feature), feature, product)
 
     def options_of(self, feature: str, key: str, product: Product | None) -> dict[str, str]:
         """Return the options of a checkout: those of its price code, if it is for a product."""
@@ -197,6 +207,8 @@ class LicensedTerms:
         versions, claim = self.by_version.get(feature), state.rights.held.get(id)
         if versions is None:
             return None, {}
+        if is_step_checkout(id) and not (claim and (claim.terms or claim.version)):
+            claim = state.rights.held.get(state.find_lending_entry(id), claim)
         if claim is not None and claim.terms:
             options = [self.options_under(feature, key).items() for key, _ in claim.terms]
             named = (parse_terms(key).version for key, _ in claim.terms)

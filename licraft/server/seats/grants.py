@@ -523,7 +523,13 @@ class GrantManager:
         if known is not None and is_same_request(known, *asked, client):
             self.renew(known)
             return
-        if product is not None and len(details) <= 6:
+        claim = self.state.rights.held.get(id) if is_step_checkout(id) and not details else None
+        if claim is not None:  # A job step that loses its seats must get the same kind again.
+            terms = claim.terms[0][0] if claim.terms else ""
+            details = build_details(
+                ("", "", claim.version or None), None, terms, claim.proved, product
+            )
+        elif product is not None and len(details) <= 6:
             details = build_details(("", "", None), None, product=product)
         if known is not None:
             id = derive_unused_id(self.ledger, id, client)

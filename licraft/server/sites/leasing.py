@@ -19,6 +19,7 @@ from licraft.core.uplink import FeatureLease
 from licraft.schema.problems import Problem
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.site_demand import DemandPublisher
+from licraft.server.consensus.proposer import wait_for_outcome
 from licraft.server.context import ServerContext
 from licraft.server.license.proof_signer import ProofSigner
 from licraft.server.sites.availability import TakenSeatCounter
@@ -102,13 +103,12 @@ class SiteLeasing:
                 seats,
                 answer.renew_s,
             )
-            committing = self._context.proposer.submit(command)
-            await asyncio.wait([committing], timeout=_COMMIT_S)
-            if not committing.done() or committing.exception() is not None:
+            outcome = await wait_for_outcome(self._context.proposer.submit(command), _COMMIT_S)
+            if outcome is None:
                 break
-            if committing.result().effect is CommandEffect.DONE:
+            if outcome.effect is CommandEffect.DONE:
                 return answer
-            if committing.result().code == DenialCode.STALE_SEQUENCE:
+            if outcome.code == DenialCode.STALE_SEQUENCE:
                 return replay_error()
         detail = f"{self._context.name} could not commit the lease: try again"
         return self._responses.failover_error(DenialCode.NO_QUORUM, detail)

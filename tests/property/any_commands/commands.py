@@ -19,11 +19,13 @@ from licraft.core.client_identity import ClientIdentity
 from licraft.core.ldap_groups import LdapGroupStatus, LdapSync
 from licraft.core.leveling import make_member
 from licraft.core.license import LicenseCode, LicenseFile
-from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser
+from licraft.core.named_user_commands import AssignUser, RecordFirstUse, RemoveUser, TakePlaces
+from licraft.core.named_users import NamedUserList, Place, PlaceRequest
 from licraft.core.policy import PolicyFile
 from licraft.core.pool_held_seats import (
     Booking,
     HoldEndReason,
+    HoldLimits,
     HoldPurpose,
     JobStepSeats,
     PoolHeldSeats,
@@ -246,11 +248,27 @@ def _lend(s: Scene) -> site.LendBooked:
         for feature in booking.features
     ]
     id, feature = s.pick(held, (s.id, s.feature))
-    kept = s.state.kept.get(booked_seats_id(job_of_checkout(id), feature))
-    if kept is not None and kept.product is not None:
-        product = kept.product._replace(seats=1)
-        return site.LendBooked(s.server.name, id, kept.feature, 1, CLIENT, product)
-    return site.LendBooked(s.server.name, id, feature, 1, CLIENT)
+    entry, product = booked_seats_id(job_of_checkout(id), feature), None
+    if (kept := s.state.kept.get(entry)) is not None and kept.product is not None:
+        feature, product = kept.feature, kept.product._replace(seats=1)
+    claim = site.TakeRight(
+        *(s.server.name, id, feature, 1, s.state.rights.policy, (), (), (), s.version, (), entry),
+        terms=s.one_of(None, (("basic", 2, 2), ("pro", 1, 1))),
+        sequence=s.state.license.sequence,
+    )
+    return site.LendBooked(s.server.name, id, feature, 1, CLIENT, product, s.one_of(None, claim))
+
+
+def _place(s: Scene) -> PlaceRequest:
+    feature = s.pick(s.state.named_users, "cad")
+    classes = s.state.named_users.get(feature, NamedUserList()).classes
+    places = tuple(Place(each.options, each.version, s.seldom) for each in classes if s.often)
+    return PlaceRequest(feature, s.pick(USERS), places, s.one_of(classes, classes[:1]))
+
+
+def _hold_limits(s: Scene) -> HoldLimits | None:
+    strict = HoldLimits(2, s.seldom, (("a", 2),), s.one_of(None, ()), _place(s))
+    return s.one_of(None, HoldLimits(), HoldLimits(), strict)
 
 
 def _change(s: Scene) -> site.ChangeBooking:
@@ -419,6 +437,7 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
     site.Redistribute: lambda s: site.Redistribute(),
     AssignUser: lambda s: AssignUser(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
     RecordFirstUse: lambda s: RecordFirstUse(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
+    TakePlaces: lambda s: TakePlaces((_place(s),)),
     RemoveUser: lambda s: RemoveUser(s.pick(s.state.named_users, "cad"), s.pick(USERS)),
     site.SetOldCa: lambda s: site.SetOldCa(s.one_of("", "2027-01-18", "2027-02-30", "soon")),
     site.ForgetTtl: lambda s: site.ForgetTtl(s.state.ttl_index),
@@ -471,8 +490,9 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         s.one_of("", "group"),
         s.one_of(None, 2),
         product=s.product,
+        limits=_hold_limits(s),
     ),
-    site.ExtendKept: lambda s: site.ExtendKept(s.away, s.until_s),
+    site.ExtendKept: lambda s: site.ExtendKept(s.away, s.until_s, limits=_hold_limits(s)),
     site.EndKept: lambda s: site.EndKept(
         s.away, s.feature, HoldEndReason.WRITTEN_OFF if s.often else s.pick(HoldEndReason)
     ),

@@ -8,8 +8,8 @@ from dataclasses import dataclass, replace
 from datetime import date
 
 from licraft.core.license import LicenseCode
-from licraft.core.prices import Price
-from licraft.core.product_version import version_coverage_sort_key
+from licraft.core.prices import Price, Product
+from licraft.core.product_version import covers_version, version_coverage_sort_key
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,3 +54,16 @@ def merge_price_codes(codes: Iterable[LicenseCode]) -> tuple[LicensedPrice, ...]
             key=lambda each: (each.price.order, version_coverage_sort_key(each.code.version or "")),
         )
     )
+
+
+def find_current_price(
+    prices: Iterable[LicensedPrice], feature: str, product: Product
+) -> LicensedPrice | None:
+    """Return the price that a holder has paid with `feature`, or else the one that succeeds it."""
+    found = None
+    for each in prices:
+        if each.key == product.terms:
+            return each
+        if found is None and each.price.paid_with == feature:
+            found = each if covers_version(each.code.version, product.version) else None
+    return found

@@ -1,0 +1,80 @@
+"""The steps by which the booking rules move claims between a booking and its job steps.
+
+The booking's claim goes on counting a step's seats toward the policy's limits and the booked
+product's cap. The step's own claim has the rest: what the program really runs.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from licraft.core import admission
+from licraft.core.command_outcomes import DONE, NO_EFFECT, CommandOutcome
+from licraft.core.commands import TakeRight
+from licraft.core.license_terms import SeatsByTerms, choose_terms, remove_seats, take_seats
+from licraft.core.pool_held_seats import JobStepSeats
+from licraft.core.product_version import count_too_old_versions
+from licraft.core.quota import QuotaClaim
+from licraft.core.rules.quota import judge_claim
+from licraft.core.state import PoolState
+
+_NO_CLAIM = QuotaClaim((), "", 0)
+
+
+def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> CommandOutcome:
+    """Add the claim of a new step, if it fits in place of its booking's idle seats."""
+    rights, part = state.rights, claim.instead_of
+    if claim.id in rights.held or (claim.product and claim.product.claim.group):
+        return NO_EFFECT
+    if (outcome := judge_claim(state, claim, admission.find_shortage(state, claim))) is not DONE:
+        return outcome
+    booked, is_proved = rights.held.get(part, _NO_CLAIM), claim.proofs is not None
+    free = admission.list_free_terms(admission.count_others(state, claim), claim)
+    terms = choose_terms(free, claim.count, proved=is_proved)
+    if terms and booked.terms:
+        step.has_booked_terms = True
+        _set_terms(state, part, remove_seats(booked.terms, terms))
+    version, demand = claim.version, claim.product
+    if version is not None and booked.version is not None:
+        versions = state.table.features[claim.feature].versions
+        has, needs = (count_too_old_versions(versions, each) for each in (booked.version, version))
+        version = None if has >= needs else version
+    product = state.kept[part].product
+    if demand and product and product.terms not in demand.other_terms:
+        demand = None
+    own = QuotaClaim(
+        *((step.server,), claim.feature, claim.count, (), version, is_proved, terms),
+        proved_terms=terms if is_proved else (),
+        product=demand.claim if demand else None,
+    )
+    if own.is_for_license:
+        rights.add_claim(claim.id, own)
+    return DONE
+
+
+def release_step(state: PoolState, part: str, id: str) -> tuple[str, ...]:
+    """Remove an ended step from its booking. Return the policy's counters that it has left."""
+    step, own = state.kept[part].lent.pop(id), state.rights.held.get(id)
+    if own is None or own.group or state.version < admission.SINCE:
+        return ()
+    state.rights.remove_claim(id)
+    if step.has_booked_terms and part in state.rights.held:
+        total = dict[str, int]()
+        for key, count in state.rights.held[part].terms + own.terms:
+            total[key] = total.get(key, 0) + count
+        _set_terms(state, part, tuple(total.items()))
+    return own.all_keys
+
+
+def trim_booked_terms(state: PoolState, part: str) -> None:
+    """After a booking has shrunk, drop the license terms for which it has no seats anymore."""
+    terms = state.rights.held.get(part, _NO_CLAIM).terms
+    count = admission.count_booked_terms(state, state.kept[part])
+    if state.version >= admission.SINCE and count < sum(seats for _, seats in terms):
+        _set_terms(state, part, take_seats(terms, count))
+
+
+def _set_terms(state: PoolState, id: str, terms: SeatsByTerms) -> None:
+    claim = state.rights.held[id]
+    state.rights.remove_claim(id)
+    state.rights.add_claim(id, replace(claim, terms=terms))

@@ -1,0 +1,182 @@
+"""The wording of the denial for a claim that does not fit a quota (see `core.admission`)."""
+
+from __future__ import annotations
+
+from licraft.core.admission import Quota, QuotaKind
+from licraft.core.command_outcomes import DenialCode
+from licraft.core.license import UNCOUNTED_SEATS
+from licraft.core.license_terms import TermsDemand
+from licraft.core.quota import share_counter
+from licraft.policies.policy import QuotaDemand
+from licraft.schema.license_proofs import parse_vendor_fingerprints
+from licraft.schema.problems import Problem
+from licraft.server.checkout.denial_helpers import build_feature_denial
+from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.product_quotas import build_cap_denial
+from licraft.server.checkout.responses import ResponseBuilder
+from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
+from licraft.server.context import ServerContext
+from licraft.server.license.proof_signer import ProofSigner
+from licraft.server.seats.grants import GrantManager
+
+
+class QuotaDenials:
+    """Explains which quota has no room for a request. It decides nothing."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        grants: GrantManager,
+        rules: PolicyEvaluator,
+        responses: ResponseBuilder,
+        signer: ProofSigner,
+    ) -> None:
+        self._context = context
+        self._grants = grants
+        self._rules = rules
+        self._responses = responses
+        self._signer = signer
+
+    def explain(self, request: SeatRequest, demand: QuotaDemand, quota: Quota) -> Problem:
+        """Return the denial for a request that is short of `quota`."""
+        match quota.kind:
+            case QuotaKind.SEATS | QuotaKind.BOOKING | QuotaKind.BOOKED_UNITS:
+                return _explain_booking(request, quota)
+            case QuotaKind.PRODUCT_LIMIT:
+                return self._explain_limit(request_own_seats(request.asked), quota)
+            case QuotaKind.LIMIT:
+                return self._explain_limit(request, quota)
+            case QuotaKind.RESERVED:
+                return self._explain_reservations(request, demand)
+            case QuotaKind.VERSION | QuotaKind.RESERVED_VERSION:
+                return self._explain_version(request, quota)
+            case QuotaKind.PROOFS:
+                return self._explain_proofs(request, quota)
+            case QuotaKind.TERMS if demand.terms is not None:
+                return self._explain_terms(request, demand.terms, quota.most)
+            case _:
+                return build_cap_denial(request.asked.feature, quota, self._rules.policy.number)
+
+    def _explain_limit(self, request: SeatRequest, quota: Quota) -> Problem:
+        counts, policy = self._context.state.rights.counts, self._rules.policy
+        used, rule = counts.get(quota.key, 0), policy.rule_for_quota_key(quota.key)
+        who = "this group"
+        if request.client and rule is None:
+            by_host = quota.key.startswith(f"{request.feature}/host ")
+            who = request.client.host if by_host else request.client.user
+        whose = f"`{rule}` in line {rule.line} of" if rule else "the per-user or per-host limit in"
+        has = f"{who} has {used} {'seat' if used == 1 else 'seats'}"
+        detail = f"{has}, and is limited to {quota.most} by {whose} policy {policy.number}"
+        if shared := counts.get(share_counter(quota.key)):
+            detail += f"; {shared} of them may be unused on a server that is not responding"
+        return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
+
+    def _explain_reservations(self, request: SeatRequest, demand: QuotaDemand) -> Problem:
+        state = self._context.state
+        seats = state.table.features[request.feature]
+        # The counters include requests that hold a claim but have no seats yet.
+        counted = sum(state.rights.counts.get(key, 0) for key, _ in demand.reserved)
+        free = max(0, seats.deployed - counted)
+        if free < request.count or seats.has_unlimited_seats:
+            return self._explain_full_feature(request, seats.deployed - free)
+        idle = state.rights.idle_reserved_seats(seats.deployed, free, demand.reserved)
+        kept = sum(count for key, count in idle.items() if key not in demand.keys)
+        asked = f"{request.count} requested, " if request.count > 1 else ""
+        detail = (
+            f"{asked}{free - kept} of {seats.deployed} seats are free, and {kept} "
+            f"{'is' if kept == 1 else 'are'} reserved for others by policy "
+            f"{self._rules.policy.number}"
+        )
+        return build_feature_denial(403, DenialCode.LIMIT_REACHED, request.feature, detail)
+
+    def _explain_version(self, request: SeatRequest, quota: Quota) -> Problem:
+        state, feature = self._context.state, request.feature
+        if quota.kind is QuotaKind.RESERVED_VERSION:
+            detail = (
+                f"the free seats for version {request.version} are reserved for others by policy "
+                f"{self._rules.policy.number}"
+            )
+            return build_feature_denial(403, DenialCode.LIMIT_REACHED, feature, detail)
+        in_use = sum(self._grants.in_use(name).get(feature, 0) for name in state.servers)
+        return self._responses.build_version_denial(
+            state.table.features[feature], int(quota.key), request.count, quota.used, in_use
+        )
+
+    def _explain_proofs(self, request: SeatRequest, quota: Quota) -> Problem:
+        vendors = parse_vendor_fingerprints(request.nonce or "")
+        others = self._signer.provable_seats(request.feature, vendors).other_seats
+        if not others:
+            return self._explain_full_feature(request, quota.used)
+        detail = (
+            f"{_describe_count(request)}, {quota.used} of the {quota.most} seats that this "
+            "application trusts are in use: its vendor bound them to this pool's key, but not the "
+            f"other {'seats' if others >= UNCOUNTED_SEATS else others}"
+        )
+        return _deny_seats(request.feature, detail, quota.used, quota.most)
+
+    def _explain_terms(self, request: SeatRequest, terms: TermsDemand, free: int) -> Problem:
+        sold = dict(terms.provable or terms.licensed)
+        total = sum(sold[key] for key in terms.eligible)
+        in_service = self._context.state.table.features[request.feature].deployed
+        if free >= request.count:
+            detail = (
+                f"{request.count} requested, but the {free} free seats belong to license codes "
+                "with different terms, which one license proof cannot cover: request fewer at a "
+                "time"
+            )
+        elif total >= in_service:
+            return self._explain_full_feature(request, in_service - free)
+        else:
+            needs = [f"version {request.version}"] if request.version else []
+            which = " and ".join([*needs, *(request.options or ())]) or "this request"
+            detail = f"{_describe_count(request)}, {total - free} of {total} seats for {which}"
+            detail += " are in use"
+        return _deny_seats(request.feature, detail, total - free, total)
+
+    def _explain_full_feature(self, request: SeatRequest, in_use: int) -> Problem:
+        seats = self._context.state.table.features[request.feature]
+        waiting = len(self._grants.queue(request.feature).waiters)
+        return self._responses.build_denial(
+            DenialCode.NO_SEATS, seats, request.count, in_use, waiting
+        )
+
+
+def explain_refused_period(feature: str, quota: Quota) -> Problem:
+    """Return the denial of more time for offline or booked seats (see `core.hold_periods`)."""
+    code = DenialCode.NOT_LICENSED
+    if quota.kind is QuotaKind.PRICE and quota.needed:
+        reason = f"they cost {quota.needed} units now, and hold {quota.most}"
+    elif quota.kind in (QuotaKind.PRICE, QuotaKind.TERMS):
+        reason = "the license codes have no room for them now"
+    elif quota.kind in (QuotaKind.LIMIT, QuotaKind.PRODUCT_LIMIT, QuotaKind.OFFLINE_LIMIT):
+        code = DenialCode.LIMIT_REACHED
+        reason = f"the policy now allows {quota.most}, and {quota.used + quota.needed} are held"
+    else:
+        reason = f"the license now allows {quota.most}, and {quota.used + quota.needed} are held"
+    summary = f"the seats keep their current end, and cannot be extended: {reason}"
+    return build_feature_denial(403, code, feature, summary)
+
+
+def _explain_booking(request: SeatRequest, quota: Quota) -> Problem:
+    asked, job = request.asked, request.booking
+    if quota.kind is QuotaKind.SEATS:
+        detail = f"the license now allows only {quota.most} seats, and {quota.used} are in use"
+    elif quota.kind is QuotaKind.BOOKED_UNITS or not quota.key.endswith(f"@{asked.feature}"):
+        detail = (
+            f"it needs {quota.needed} {request.feature}, and {quota.used} of the {quota.most} "
+            f"that job {job} has booked are in use"
+        )
+    else:
+        detail = f"{asked.count} requested, " if asked.count > 1 else ""
+        detail += f"{quota.used} of the {quota.most} seats of job {job} are in use"
+    return _deny_seats(asked.feature, detail, quota.used, quota.most)
+
+
+def _describe_count(request: SeatRequest) -> str:
+    return f"{request.count} requested" if request.count > 1 else "none left"
+
+
+def _deny_seats(feature: str, detail: str, used: int, most: int) -> Problem:
+    return build_feature_denial(
+        409, DenialCode.NO_SEATS, feature, detail, in_use=used, deployed=most
+    )
