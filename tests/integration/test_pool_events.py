@@ -26,7 +26,16 @@ def stream_lines(
         assert answer.headers["content-type"] == "text/event-stream"
         lines = answer.iter_lines()
         next(lines)  # The stream is open, so it will include every later event.
-        yield lines
+        yield fail_when_idle(lines)
+
+
+def fail_when_idle(lines):
+    """Pass lines on, but fail after 30 s of keep-alives, which defeat the read timeout."""
+    keep_alives = 0
+    for line in lines:
+        keep_alives += line == ":"
+        assert keep_alives < 2, "the expected event has not arrived"
+        yield line
 
 
 @contextmanager
@@ -54,16 +63,23 @@ def test_grant_at_one_server_is_streamed_by_another(calm):
 
 
 def test_reconnecting_subscriber_misses_no_event_at_any_server(calm):
-    with stream_lines(calm, "alpha", kind="granted") as told:
-        check_out_and_in(calm, "alpha")
-        next(line for line in told if line.startswith("data: "))
-        place = next(told).removeprefix("id: ")
-    for _ in range(3):
-        check_out_and_in(calm, "beta")
+    def grant(server, id):
+        calm.checkin(server, calm.checkout(server, id=id, client={"user": "rita"})["token"])
+
+    wanted = {"kind": "granted", "user": "rita"}  # Events of earlier tests may still arrive.
+    with events(calm, "alpha", **wanted) as told:
+        for id in ("seen-1", "seen-2"):
+            grant("alpha", id)
+            assert next(told)["checkout"] == id
+    # These two events come in one batch, so only the second has an `id:` line.
+    with stream_lines(calm, "alpha", last="2", **wanted) as told:
+        place = next(line for line in told if line.startswith("id: ")).removeprefix("id: ")
+    missed = [f"missed-{number}" for number in range(3)]
+    for id in missed:
+        grant("beta", id)
     for server in calm.names:
-        with events(calm, server, place, kind="granted") as told:
-            missed = [next(told) for _ in range(3)]
-        assert {event["server"] for event in missed} == {"beta"}
+        with events(calm, server, place, **wanted) as told:
+            assert [next(told)["checkout"] for _ in missed] == missed
 
 
 @pytest.mark.parametrize("query", [{"kind": "gone"}, {"kinds": "granted"}])

@@ -48,6 +48,22 @@ async def test_events_of_a_restarted_server_arrive_although_its_clock_was_set_ba
         assert reader.last_event_id == "beta.150.1,"
 
 
+async def test_reader_misses_nothing_wherever_its_connection_breaks():
+    events = stream.EventStream("alpha", SystemClock())
+    events.emit(EventKind.SERVER, "before the subscription")
+    subscriptions = event_subscriptions.EventSubscriptions(events, lambda: False)
+    async with aclosing(subscriptions.subscribe({})) as parts:
+        greeting = await anext(parts)
+        ids = [events.emit(EventKind.SERVER).id for _ in range(2)]
+        batch = await anext(parts)
+    ids.append(events.emit(EventKind.SERVER).id)
+    for length in range(len(batch) + 1):
+        reader = EventReader()
+        seen = [event.id for event in reader.feed(greeting + batch[:length])]
+        rest, _ = await read(events, {"Last-Event-ID": reader.last_event_id})
+        assert list(dict.fromkeys(seen + rest)) == ids, batch[:length]
+
+
 class Origin:
     """The ordered events that one server emits; the server may restart."""
 
