@@ -46,7 +46,7 @@ soak: .venv/dev.stamp
 # Branch coverage of the tests of .ci/run, without the mutants.
 coverage: .venv/dev.stamp
 	@rm -rf build/coverage
-	@status=0; PYTHONHASHSEED=0 $(BIN)/coverage run -m pytest $(WORKERS) \
+	@status=0; PYTHONHASHSEED=0 $(BIN)/coverage run -m pytest $(WORKERS) --timeout=900 \
 	  -m "not (mutant or soak)" $(ARGS) || status=$$?; \
 	  $(BIN)/coverage combine -q && $(BIN)/coverage html -q && $(BIN)/coverage report && exit $$status
 

@@ -8,7 +8,7 @@ import signal
 
 import pytest
 import uvloop
-from support import profiles, workers
+from support import hangs, profiles, workers
 from support.failover_helpers import heartbeats_not_forwarded
 
 from licraft.testing import run_virtual
@@ -33,6 +33,10 @@ COMPILED_DIRECTORIES = tuple(
     f"tests/{name}/" for name in ("scenario", "property", "unit/api", "unit/core", "unit/server")
 )
 """The tests that run against the compiled modules. The Makefile lists the same directories."""
+
+
+def pytest_configure(config):
+    config.pluginmanager.register(hangs)
 
 
 def pytest_addoption(parser):
@@ -65,8 +69,9 @@ def fail_report_if_skipped(report, config):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """Mark the tests that `make test-compiled` runs, before `-m` selects by marker."""
+    """Set time limits, and mark the tests of `make test-compiled` before `-m` selects them."""
     for item in items:
+        hangs.limit_quick_test(item)
         patches = item.get_closest_marker("plain") or item.get_closest_marker("mutant")
         if item.nodeid.startswith(COMPILED_DIRECTORIES) and not patches:
             item.add_marker(pytest.mark.compiled)
