@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
@@ -31,8 +32,9 @@ gone.
 class Network:
     """A set of relays on loopback. Use it as a context manager, which closes all relays on exit."""
 
-    def __init__(self, *names: str):
+    def __init__(self, *names: str, round_trip_s: float = 0.0):
         """Create a fully connected network between the named servers."""
+        self._round_trip_s = round_trip_s
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True)
         self._whole = {(a, b): asyncio.Event() for a in names for b in names if a != b}
@@ -116,13 +118,15 @@ class Network:
         forth, back = self._whole[dialer, target], self._whole[target, dialer]
         await forth.wait()
         await back.wait()
+        await asyncio.sleep(self._round_trip_s)  # The TCP handshake.
+        forward = functools.partial(_forward_data, delay_s=self._round_trip_s / 2)
         far_reader, far_writer = await asyncio.open_connection("127.0.0.1", port)
         said: list[bytes] = []
         self._recorded.setdefault((dialer, target), []).append(said)
         try:
             async with asyncio.TaskGroup() as moves:
-                moves.create_task(_forward_data(reader, far_writer, forth, _record_into(said)))
-                moves.create_task(_forward_data(far_reader, writer, back, _discard_data))
+                moves.create_task(forward(reader, far_writer, forth, _record_into(said)))
+                moves.create_task(forward(far_reader, writer, back, _discard_data))
         except* OSError:
             pass
         finally:
@@ -141,13 +145,16 @@ async def _forward_data(
     writer: asyncio.StreamWriter,
     whole: asyncio.Event,
     keep: Callable[[bytes], None],
+    delay_s: float,
 ):
     """Forward data and then EOF, waiting while the direction is cut. Raise OSError at EOF."""
     while data := await reader.read(CHUNK_BYTES):
+        await asyncio.sleep(delay_s)
         await whole.wait()
         keep(data)
         writer.write(data)
         await writer.drain()
+    await asyncio.sleep(delay_s)
     await whole.wait()
     raise ConnectionResetError("one side has ended the connection")
 

@@ -85,6 +85,7 @@ class ExecSeats:
         self._grace_s = grace_s
         self._identity = new_client_identity()
         self._id: str | None = None
+        self._request: dict[str, Any] = {}
         self._reply: FastResponse | None = None
         self._granted: FastCheckout | None = None
         self._client: Client | None = None
@@ -104,24 +105,19 @@ class ExecSeats:
         request: dict[str, Any] = {"feature": feature, "count": count, "version": self._version}
         if self._alternatives:  # Older servers reject the field.
             request["alternatives"] = self._alternatives
+        request |= {**_booking_request_field(), "id": id, "client": self._identity}
         wait_s = min(wait_s, MAX_FAST_WAIT_S)
         reply = send_request(
             self._pool,
             "POST",
             "/v1/authorizations",
-            {
-                **request,
-                **_booking_request_field(),
-                "id": id,
-                "client": self._identity,
-                "wait": wait_s,
-            },
+            {**request, "wait": wait_s},
             FREE_SEAT_TIMEOUT_S if wait_s else RESPONSE_TIMEOUT_S,
         )
         if reply is not None:
             self._id = id  # The seats may have been granted even if the response was lost.
             self._granted = _parse_fast_checkout(reply, request)
-            self._reply = reply
+            self._request, self._reply = request, reply
 
     def check_out(self, wait_s: float) -> None:
         """Check out the seats through `licraft.client`, unless `try_fast_checkout` got them."""
@@ -210,6 +206,16 @@ class ExecSeats:
         reply = send_request(self._pool, "POST", "/v1/checkins", tokens, CHECKIN_TIMEOUT_S)
         return reply is not None and "released" in reply.json_body
 
+    def _check_in_unreceived_seats(self) -> None:
+        """Check in any seats whose grant was on its way when a signal ended the checkout.
+
+        `licraft.client` does not do that for a request whose ID it was given.
+        """
+        retry = {**self._request, "retry": True}
+        reply = send_request(self._pool, "POST", "/v1/authorizations", retry, CHECKIN_TIMEOUT_S)
+        if reply is not None and (granted := _parse_fast_checkout(reply, retry)):
+            self._try_fast_checkin(granted)
+
     def __enter__(self) -> Self:
         return self
 
@@ -225,6 +231,9 @@ class ExecSeats:
             self._seats.checkin()
         if self._client is not None:
             self._client.close()
+        is_signaled = isinstance(error, SystemExit | KeyboardInterrupt)
+        if is_signaled and self._request and not (self._granted or self._seats):
+            self._check_in_unreceived_seats()
 
 
 def _booking_request_field() -> dict[str, str]:
