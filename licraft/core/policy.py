@@ -6,7 +6,7 @@ The policy is a text with a revision number. `licraft.policies` parses it.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.state_version import added_in_version
@@ -22,6 +22,12 @@ class PolicyFile:
     """The maximum overdraft seats, by feature name or `*` pattern."""
     ldap_groups: tuple[str, ...] = field(default=(), metadata=added_in_version(4))
     """The lowercase names of its LDAP groups (see `core.ldap_groups`)."""
+    counts_by_rule: bool = field(default=False, compare=False, metadata=added_in_version(5))
+    """Whether rules on one line have separate quota counters. It is set at installation."""
+
+    def installed_in(self, state_version: int) -> PolicyFile:
+        """Return the policy as a pool stores it. Its claims keep their keys during an upgrade."""
+        return replace(self, counts_by_rule=state_version >= 5)
 
     @property
     def overdraft_lookup(self) -> Callable[[str], int]:

@@ -56,7 +56,7 @@ def lint_policy(
         ):
             yield PolicyIssue(closer.line, f"nobody at all can use {feature}")
         for each in access:
-            each.record_catch_all(closer)
+            each.record_catch_all(_NEVER if closer is None else place)
         if (beyond := reservations.find_first_excess(about, licensed)) is not None:
             reserved, rule = beyond
             detail = (
@@ -64,12 +64,11 @@ def lint_policy(
                 f"the license has {licensed}"
             )
             yield PolicyIssue(rule.line, detail)
-    for rule in policy.rules:
-        first, last = access_by_group[index.rule_groups[rule.features]].catch_all_lines
-        if rule.verb in ("allow", "deny") and first <= last < rule.line:
-            yield PolicyIssue(
-                rule.line, f"has no effect: line {first} already decides for everyone"
-            )
+    for place, rule in enumerate(policy.rules):
+        first, last = access_by_group[index.rule_groups[rule.features]].catch_all_places
+        if rule.verb in ("allow", "deny") and first <= last < place:
+            line = policy.rules[int(first)].line
+            yield PolicyIssue(rule.line, f"has no effect: line {line} already decides for everyone")
 
 
 def find_unsupported_rules(policy: Policy, servers: Mapping[str, int]) -> Iterator[PolicyIssue]:
@@ -113,18 +112,17 @@ class _AccessRuleSummary:
         """The position in the policy of the group's first `allow` rule."""
         self.catch_all = next(((place, rule) for place, rule in rules if _is_catch_all(rule)), None)
         """The position and rule of the group's first rule that matches everyone at all times."""
-        self.catch_all_lines: tuple[float, float] = _NEVER, 0
-        """The lowest and highest line number of the catch-all rules of the group's features."""
+        self.catch_all_places: tuple[float, float] = _NEVER, 0
+        """The lowest and highest position of the catch-all rules of the group's features."""
 
-    def record_catch_all(self, rule: PolicyRule | None) -> None:
-        """Record the line number of one feature's catch-all rule.
+    def record_catch_all(self, place: float) -> None:
+        """Record the position of one feature's catch-all rule.
 
-        A catch-all rule matches everyone at all times. Pass None if the feature has no such rule.
-        `catch_all_lines` keeps the lowest and highest line number recorded so far.
+        A catch-all rule matches everyone at all times. Pass `_NEVER` if the feature has none.
+        `catch_all_places` keeps the lowest and highest position recorded so far.
         """
-        first, last = self.catch_all_lines
-        line = _NEVER if rule is None else rule.line
-        self.catch_all_lines = min(first, line), max(last, line)
+        first, last = self.catch_all_places
+        self.catch_all_places = min(first, place), max(last, place)
 
 
 def _is_catch_all(rule: PolicyRule) -> bool:

@@ -29,9 +29,9 @@ rules still apply. `licraft.policies.rule` defines every rule type.
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, tzinfo
 from functools import cached_property
 from typing import Any
@@ -353,28 +353,30 @@ class Policy:
         index = self.index_by_feature("limit")
         if not product:
             return index.rules_for(feature)
-        lines = {rule.line for rule in index.rules_for(product)}
-        return [rule for rule in index.rules_for(feature) if rule.line not in lines]
+        own = set(map(id, index.rules_for(product)))
+        return [rule for rule in index.rules_for(feature) if id(rule) not in own]
 
     def _list_reserving(self, feature: str, sold: SoldProducts) -> list[_Reservation]:
         """Return a feature's reservations in order, with the units for those of its products."""
         index = self.index_by_feature("reserve")
         found = [
-            _Reservation(f"{feature}/line {rule.line}", rule, rule.seats)
+            _Reservation(f"{feature}/{rule.counter_name}", rule, rule.seats)
             for rule in index.rules_for(feature)
         ]
-        lines = {each.rule.line for each in found}
+        own = {id(each.rule) for each in found}
         for name, price in sold:
             for rule in index.rules_for(name):
-                if rule.line not in lines:
+                if id(rule) not in own:
                     # The seats may be checked out one by one, or all at once.
                     units = max(
                         rule.seats * (price.units_for(1) or 0), price.units_for(rule.seats) or 0
                     )
                     found.append(
-                        _Reservation(f"{feature}/{name}/line {rule.line}", rule, units, name)
+                        _Reservation(f"{feature}/{name}/{rule.counter_name}", rule, units, name)
                     )
-        return sorted(found, key=lambda each: each.rule.line) if sold else found
+        if sold:
+            found.sort(key=lambda each: (each.rule.line, each.rule.place_in_line))
+        return found
 
     def can_recount_limits(self, feature: str) -> bool:
         """Return whether every existing checkout of a feature can be matched to its limits."""
@@ -446,7 +448,7 @@ class Policy:
         Each is a tuple of the version, the name of its quota counter, and the number of seats.
         """
         return [
-            (rule.version, f"{feature}/line {rule.line}", rule.seats)
+            (rule.version, f"{feature}/{rule.counter_name}", rule.seats)
             for rule in self.index_by_feature("reserve").rules_for(feature)
             if rule.version not in ("", EACH_VERSION)
             and rule.schedule.is_active(at)
@@ -459,15 +461,23 @@ class Policy:
         This works for reservations and for limits that several clients share, but not for per-user
         or per-host limits.
         """
-        line = key.rpartition("/line ")[2]
-        return next((rule for rule in self.rules if str(rule.line) == line), None)
+        name = key.rpartition("/")[2]
+        counted = (rule for rule in self.rules if rule.verb in _QUOTA_VERBS)
+        return next((rule for rule in counted if rule.counter_name == name), None)
+
+    def with_counters_by_line(self) -> Policy:
+        """Return the policy with one quota counter per line, as before state version 5."""
+        if not any(rule.place_in_line for rule in self.rules):
+            return self
+        rules = [replace(rule, place_in_line=0) for rule in self.rules]
+        return replace(self, rules=rules, _indices={}, _matchers={})
 
 
 def limit_counter_name(rule: PolicyRule, person: PolicyClient) -> str:
     """Return the name of the quota counter to which a `limit` rule charges a client's seats."""
     if rule.each_host:
         return f"host {user_host_key('', person.host)[1]}"
-    return f"each {canonical_user_name(person)}" if rule.each else f"line {rule.line}"
+    return f"each {canonical_user_name(person)}" if rule.each else rule.counter_name
 
 
 def canonical_user_name(person: PolicyClient) -> str:
@@ -589,16 +599,18 @@ def _parse_rules(
             )
         )
         return
-    patterns = 0
+    patterns, rules_by_line = 0, Counter[int]()
     for place, one in enumerate(given):
         line = document.line_number("rules", place)
+        earlier = rules_by_line[line]  # Invalid rules count too: a later release may accept them.
+        rules_by_line[line] += 1
         try:
             rule = read_rule(one, line, groups, zone)
             if rule.verb == "overdraft" and "*" in rule.features:
                 patterns += len(split_names(rule.features))
                 if patterns > _MAX_OVERDRAFT_PATTERNS:
                     raise ValueError("overdraft: too many features with `*`, write their names")
-            yield place, rule
+            yield place, replace(rule, place_in_line=earlier) if earlier else rule
         except ValueError as fault:
             faults.append(PolicyIssue(line, _format_error_with_hint(fault, groups, faults)))
 

@@ -37,6 +37,7 @@ class PolicyRule:
     """One rule of a policy, such as a limit or a reservation.
 
     * `line` is the rule's line number, and `verb` is its type, such as `limit`.
+    * `place_in_line` is the number of earlier rules on the same line, as in a JSON policy.
     * `people` is the text of the `for` key, and `subjects` is its parsed form. `exempt` is the
       parsed `except` key.
     * `seats` is the size of a limit, reservation or overdraft. In an `offline` rule, it is the
@@ -67,6 +68,12 @@ class PolicyRule:
     lends: bool = False
     version: str = ""
     warn_s: float = 0.0
+    place_in_line: int = 0
+
+    @property
+    def counter_name(self) -> str:
+        """The rule's part of the keys of its quota counters, which the replicated state stores."""
+        return f"line {self.line}" + (f".{self.place_in_line}" if self.place_in_line else "")
 
     @property
     def is_allow_rule(self) -> bool:

@@ -28,7 +28,7 @@ export function FeatureRules({ name }) {
     </h3>
     <ul class="codes">
       ${result.rules.map(
-        (rule) => html`<li key=${rule.line}>
+        (rule, place) => html`<li key=${place}>
           ${rule.text}
           <small class="soft">
             line ${rule.line}${typeof rule.held === "number" && `, ${rule.held} in use`}

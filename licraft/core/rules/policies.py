@@ -37,7 +37,7 @@ def install_policy(state: PoolState, command: InstallPolicy, events: list[Event]
         return refused_outcome(DenialCode.STALE_SEQUENCE, old.number)
     if not _install_ldap_groups(state, command):
         return NO_EFFECT
-    state.policy = new
+    state.policy = new.installed_in(state.version)
     state.rights = state.rights.copy_for_new_policy(
         new.number if command.counts else 0, state.index
     )

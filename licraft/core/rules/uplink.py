@@ -75,7 +75,7 @@ def adopt_policy(state: PoolState, command: AdoptPolicy, events: list[Event]) ->
     """Install the parent's policy and LDAP groups, and recount the checkouts under them."""
     if state.uplink is None or not is_awaited(state.uplink, command.serial):
         return NO_EFFECT
-    state.policy = command.policy
+    state.policy = command.policy.installed_in(state.version)
     state.ldap = LdapState(dict(command.groups), state.index, state.median_wall_clock_s)
     counted = command.policy.number if command.has_quotas else 0
     state.rights = state.rights.copy_for_new_policy(counted, state.index)

@@ -56,15 +56,17 @@ class IdleReservedSeatCounter:
         """
         policy, counts = self._rules.policy, self._replicated.state.rights.counts
         found = policy.rules_for(feature)
-        idle = self.idle_reserved_seats(seats, in_use) if seats else {}
+        idle = dict(self.idle_reserved_seats(seats, in_use)) if seats else {}
         views = []
         for rule in found[:MAX_RULES_LISTED]:
-            key = f"{feature}/line {rule.line}"
+            key = f"{feature}/{rule.counter_name}"
             if rule.verb == "reserve" and seats is not None and seats.feature != feature:
-                own = f"{seats.feature}/line {rule.line}"  # The rule covers both names.
+                own = f"{seats.feature}/{rule.counter_name}"  # The rule covers both names.
                 key = own if own in idle else f"{seats.feature}/{key}"
             together = rule.verb == "limit" and not (rule.each or rule.each_host)
             counted = rule.verb == "reserve" or together
             held = counts.get(key, 0) - counts.get(share_counter(key), 0) if counted else None
-            views.append(RuleView(rule.line, str(rule), rule.people, held, idle.get(key, 0)))
+            # In a policy from before state version 5, rules on one line share a counter.
+            unused = idle.pop(key, 0) if rule.verb == "reserve" else 0
+            views.append(RuleView(rule.line, str(rule), rule.people, held, unused))
         return RuleList(policy.number, views, len(found))

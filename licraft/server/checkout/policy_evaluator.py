@@ -181,6 +181,8 @@ class PolicyEvaluator:
         self.load_if_changed()  # Another policy may have been installed in the meantime.
 
     def _activate_policy(self, policy: Policy) -> None:
+        if not self._file.counts_by_rule:
+            policy = policy.with_counters_by_line()
         self.current, self.loading = policy, None
         self._period_s = 60 if policy.has_schedules else _DAY_S
         self._invalidate_caches()
