@@ -1268,7 +1268,8 @@ struct seat {
     /* If nonzero, the seat continues under a checkout that the pool did not sign, which other
        clients may hold too. It ends at this time, unless it gets a new proof. */
     double unsigned_until;
-    char code_signature[SIGNATURE_SIZE]; /* identifies the license code */
+    /* These identify the license code and, for a product, the code of its units. */
+    char code_signature[SIGNATURE_SIZE], units_code_signature[SIGNATURE_SIZE];
     char request_id[REQUEST_ID_SIZE];
     /* A request for a new proof that got no response, and may have replaced the checkout. */
     char pending_id[NONCE_SIZE], pending_nonce[PROOF_NONCE_SIZE];
@@ -4483,7 +4484,7 @@ static struct server *next_attempt(struct session *session, struct server_walk *
 
 /* ---- License proofs: see "Proofs" in docs/http.rst ---- */
 
-#define PROOF_VERSIONS 3
+#define PROOF_VERSIONS 4
 #define TOLERANCE_DAYS 1 /* for time zones and clock errors */
 #define DEFAULT_GRACE_DAYS 7
 #define DEFAULT_MAX_OFFLINE_S (30 * DAY_S)
@@ -4598,16 +4599,25 @@ static const char *copy_code_signature(const char *code, char *into) {
     return into;
 }
 
+/* The license codes that a response has for a seat, as JSON strings or NULL. */
+struct shown_codes {
+    const char *code;
+    const char *units_code; /* if `code` is a price code */
+};
+
 /* Append a seat to the data that the pool must sign, in each version of the proof format. */
 static void add_to_proof(struct text parts[PROOF_VERSIONS], const char *asked, const char *status,
-                         const char *id, const struct seat *seat, double ttl, const char *code) {
+                         const char *id, const struct seat *seat, double ttl,
+                         struct shown_codes shown, int32_t units) {
     char signature[SIGNATURE_SIZE];
     for (int version = 1; version <= PROOF_VERSIONS; version++) {
         struct text *part = &parts[version - 1];
         add(part, part->size ? ",[" : "[");
         if (version >= 2) add_json(part, "?,?,", asked, status);
         add_json(part, "?,?,#,#", id, seat->feature, (double)seat->count, ttl * 1000);
-        if (version >= 3) add_json(part, ",?", copy_code_signature(code, signature));
+        if (version >= 3) add_json(part, ",?", copy_code_signature(shown.code, signature));
+        if (version >= 4 && shown.units_code)
+            add_json(part, ",?,#", copy_code_signature(shown.units_code, signature), (double)units);
         add(part, "]");
     }
 }
@@ -4649,7 +4659,9 @@ static int verify_pool_signature(const char *proof, const char *pool_key, const 
         base64(found, strlen(found), signature, sizeof signature) != 64 ||
         !verify_site_delegation(proof, feature, key))
         return 0;
-    for (int form = PROOF_VERSIONS; form && !good; form--) {
+    /* Version 4 is for exactly those responses that have a units code, which makes it longer. */
+    int has_units = parts[3].size != parts[2].size;
+    for (int form = has_units ? 4 : 3; form >= (has_units ? 4 : 1) && !good; form--) {
         struct text text = {0};
         add_json(&text, "['licraft proof #',?,?,?,[", (double)form, nonce, server, pool_key);
         add(&text, parts[form - 1].data ? parts[form - 1].data : "");
@@ -4689,6 +4701,10 @@ static void read_license(struct seat *seat, const char *license) {
     seat->options = text.data;
 }
 
+static int read_grace_days(const char *license) {
+    return (int)clamp(0, json_number(json_member(license, "grace_days"), DEFAULT_GRACE_DAYS), 365);
+}
+
 /* Copy the limits that a license code sets for proved seats into a seat. */
 static void read_license_limits(struct seat *seat, const char *license) {
     const char *offline = json_member(json_member(license, "options"), "offline");
@@ -4696,8 +4712,23 @@ static void read_license_limits(struct seat *seat, const char *license) {
     json_string(offline, duration, sizeof duration);
     seat->max_offline_s = offline ? parse_duration(duration) : DEFAULT_MAX_OFFLINE_S;
     seat->max_ttl = json_number(json_member(license, "max_ttl"), 0);
-    seat->grace_days =
-        (int)clamp(0, json_number(json_member(license, "grace_days"), DEFAULT_GRACE_DAYS), 365);
+    seat->grace_days = read_grace_days(license);
+}
+
+/* Apply the limits in the code of a product's units, where they are stricter than the seat's. */
+static void apply_units_limits(struct seat *seat, const char *units) {
+    char expires[sizeof seat->expires];
+    double max_ttl = json_number(json_member(units, "max_ttl"), 0);
+    if (max_ttl > 0 && (seat->max_ttl <= 0 || max_ttl < seat->max_ttl)) seat->max_ttl = max_ttl;
+    if (!json_string(json_member(units, "expires"), expires, sizeof expires)) return;
+    long last_day = parse_date(expires), grace_ends = last_day + read_grace_days(units);
+    if (*seat->expires && parse_date(seat->expires) + seat->grace_days < grace_ends)
+        grace_ends = parse_date(seat->expires) + seat->grace_days;
+    if (!*seat->expires || last_day < parse_date(seat->expires)) {
+        strcpy(seat->expires, expires);
+        seat->license_days = (int)clamp(0, (double)(last_day - current_day()), 1e9);
+    }
+    seat->grace_days = (int)(grace_ends - parse_date(seat->expires));
 }
 
 /* Return whether a code is node-locked or a trial. Such a code never licenses a pool. */
@@ -4707,13 +4738,16 @@ static int is_local_code(const char *license) {
     return (machine && *machine != 'n') || (days && *days != 'n');
 }
 
-/* Check the terms of a license code against a seat, and the version and options that the
-   application requested. Returns a result code and sets `why`. */
-static int check_license_terms(const struct seat *seat, const char *license, const char *version,
-                               const char *required, licraft_error *why) {
+/* Check the terms of a license code for `feature` against a seat, and the version and options that
+   the application requested. `license` is NULL if the vendor did not sign it.
+   Returns a result code and sets `why`. */
+static int check_license_terms(const struct seat *seat, const char *license, const char *feature,
+                               const char *version, const char *required, licraft_error *why) {
     char found[OPTION_SIZE];
+    if (!license)
+        return set_error(why, LICRAFT_NOT_PROVED, "its license code is not signed by the vendor");
     if (!json_string(json_member(license, "feature"), found, sizeof found) ||
-        strcmp(found, seat->feature))
+        strcmp(found, feature))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is for another feature");
     if (is_local_code(license))
         return set_error(why, LICRAFT_NOT_PROVED,
@@ -4739,13 +4773,41 @@ static int verify_license(struct seat *seat, const char *code, const char *versi
                           const char *required, licraft_error *why) {
     char *text = decode_signed(code, seat->client->vendor_keys, seat->client->keys);
     const char *license = json_validate(text);
-    int result = license ? check_license_terms(seat, license, version, required, why)
-                         : set_error(why, LICRAFT_NOT_PROVED,
-                                     "its license code is not signed by the vendor");
+    int result = check_license_terms(seat, license, seat->feature, version, required, why);
     if (!result) {
         read_license(seat, license);
         read_license_limits(seat, license);
         copy_code_signature(code, seat->code_signature);
+    }
+    free(text);
+    return result;
+}
+
+/* Return whether a seat was paid with the feature that `code` names: none, unless it is a price
+   code. This does not verify the code. */
+static int matches_payment(const struct seat *seat, const char *code) {
+    char feature[FEATURE_SIZE], *text = decode_signed(code, NULL, 0);
+    json_string(json_member(json_validate(text), "paid_with"), feature, sizeof feature);
+    free(text);
+    return !strcmp(feature, seat->paid.feature);
+}
+
+/* Do the same as `verify_license` for all the codes that a response has for a seat. */
+static int verify_shown_codes(struct seat *seat, struct shown_codes shown, const char *version,
+                              const char *required, licraft_error *why) {
+    char *text = decode_signed(shown.units_code, seat->client->vendor_keys, seat->client->keys);
+    const char *units = json_validate(text);
+    licraft_error fault;
+    int result;
+    if (!matches_payment(seat, shown.code))
+        result = set_error(why, LICRAFT_NOT_PROVED, "its payment does not match its license code");
+    else if (shown.units_code &&
+             check_license_terms(seat, units, seat->paid.feature, NULL, NULL, &fault))
+        result = set_error(why, LICRAFT_NOT_PROVED, "for the units that were paid, %s", fault.text);
+    else result = verify_license(seat, shown.code, version, required, why);
+    if (!result) {
+        if (units) apply_units_limits(seat, units);
+        copy_code_signature(shown.units_code, seat->units_code_signature);
     }
     free(text);
     return result;
@@ -5183,22 +5245,30 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
 }
 
 /* Return the license code that a heartbeat result refers to, as a JSON string, or NULL. */
-static const char *find_delivered_code(const char *response, const char *result) {
+static const char *find_delivered_code(const char *response, const char *position) {
     const char *code = json_first(json_member(json_member(response, "proof"), "codes"));
-    double index = json_number(json_member(result, "license_code"), -1);
+    double index = json_number(position, -1);
     for (; code && index > 0; index--) code = json_next(code);
     return index < 0 ? NULL : code;
 }
 
-/* Move a seat to the license code that a signed heartbeat delivered, if its terms permit the seat.
+static struct shown_codes find_delivered_codes(const char *response, const char *result) {
+    struct shown_codes shown = {
+        find_delivered_code(response, json_member(result, "license_code")),
+        find_delivered_code(response, json_member(result, "units_license_code"))};
+    return shown;
+}
+
+/* Move a seat to the license codes that a signed heartbeat delivered, if they permit the seat.
    The caller holds the lock. */
-static void adopt_delivered_code(struct seat *seat, const char *code) {
+static void adopt_delivered_codes(struct seat *seat, struct shown_codes shown) {
     char signature[SIGNATURE_SIZE], *options = seat->options;
-    if (!code || !seat->claim || seat->unsigned_until > 0 ||
-        !strcmp(copy_code_signature(code, signature), seat->code_signature))
+    if (!shown.code || !seat->claim || seat->unsigned_until > 0 ||
+        (!strcmp(copy_code_signature(shown.code, signature), seat->code_signature) &&
+         !strcmp(copy_code_signature(shown.units_code, signature), seat->units_code_signature)))
         return;
     seat->options = NULL;
-    verify_license(seat, code, seat->claim->version, seat->claim->required, NULL);
+    verify_shown_codes(seat, shown, seat->claim->version, seat->claim->required, NULL);
     if (seat->options) free(options);
     else seat->options = options;
 }
@@ -5222,7 +5292,7 @@ static int verify_heartbeat_proof(struct seat **batch, int count, const char *re
             feature = batch[i]->feature;
             add_to_proof(parts, batch[i]->id, status, id, batch[i],
                          json_number(json_member(result, "ttl"), 0),
-                         find_delivered_code(response, result));
+                         find_delivered_codes(response, result), 0);
             good &= !pool_key || !strcmp(pool_key, batch[i]->pool_key);
             pool_key = batch[i]->pool_key;
             good &= base64(pool_key, strlen(pool_key), key, sizeof key) == 32 &&
@@ -5246,7 +5316,7 @@ static int make_nonce(char *into) {
 static int make_proof_nonce(const struct client *client, char *into) {
     char random[NONCE_SIZE];
     if (!make_nonce(random)) return 0;
-    snprintf(into, PROOF_NONCE_SIZE, "3.%s.%s", random, client->fingerprints);
+    snprintf(into, PROOF_NONCE_SIZE, "4.%s.%s", random, client->fingerprints);
     return 1;
 }
 
@@ -5315,7 +5385,7 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
         for (int i = 0; i < count && result; i++) {
             if (!batch[i]->asked) continue;
             if (version >= 3 && is_renewed(result))
-                adopt_delivered_code(batch[i], find_delivered_code(response.body, result));
+                adopt_delivered_codes(batch[i], find_delivered_codes(response.body, result));
             apply_heartbeat_result(client, batch[i], server, result, response.sent_at);
             result = json_next(result);
         }
@@ -5685,17 +5755,18 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
 static int verify_grant(const struct acquire_request *acquire, struct seat *seat, const char *proof,
                         licraft_error *why) {
     struct text parts[PROOF_VERSIONS] = {{0}};
-    const char *code = json_member(proof, "code"), *asked = seat->request_id;
+    struct shown_codes shown = {json_member(proof, "code"), json_member(proof, "units_code")};
+    const char *asked = seat->request_id;
     if (!json_string(json_member(proof, "pool_key"), seat->pool_key, sizeof seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, NO_PROOF_CAUSES);
-    add_to_proof(parts, asked, "granted", seat->id, seat, seat->ttl, code);
+    add_to_proof(parts, asked, "granted", seat->id, seat, seat->ttl, shown, seat->paid.units);
     int version =
         verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, parts);
     free_proof_parts(parts);
     /* A 0.1 proof does not cover the request ID, but there the checkout ID starts with it, unless
        the seat is shared. */
     seat->is_signed = version > 1 || (version && !strncmp(seat->id, asked, strlen(asked)));
-    if (verify_license(seat, code, acquire->version, acquire->required, why)) return why->code;
+    if (verify_shown_codes(seat, shown, acquire->version, acquire->required, why)) return why->code;
     const char *share = json_member(seat->options, "share");
     if (!seat->is_signed && !(version && share && !json_equals(share, "")))
         return set_error(why, LICRAFT_NOT_PROVED, "the licensed pool did not sign this response");
@@ -6143,6 +6214,7 @@ static void take_over_checkout(struct seat *seat, struct seat *fresh, int proved
     seat->options = fresh->options, fresh->options = options;
     strcpy(seat->version, fresh->version), strcpy(seat->expires, fresh->expires);
     strcpy(seat->pool_key, fresh->pool_key), strcpy(seat->code_signature, fresh->code_signature);
+    strcpy(seat->units_code_signature, fresh->units_code_signature);
     seat->license_days = fresh->license_days, seat->grace_days = fresh->grace_days;
     seat->max_ttl = fresh->max_ttl;
     limit_ttl(seat);

@@ -222,6 +222,8 @@ FIELD_DESCRIPTIONS = {
     "proof": "Proof that the server belongs to the licensed pool",
     "signature": "The Ed25519 signature by the pool's key, in base64url",
     "license_code": "The index in the proof's `codes` of the code that the seats now run under",
+    "units_code": "The license code of the units that were paid for a product",
+    "units_license_code": "The index in the proof's `codes` of the code of a product's units",
     "site": "Not used yet: the pool's certificate for the key of a site's own server",
     # The pool and its log
     "alive": "Whether the process is responding",

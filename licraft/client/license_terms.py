@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta, timezone
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, structs
 
 from licraft.core.product_version import covers_version
 from licraft.errors import InvalidRequest, NotLicensed
@@ -74,6 +74,7 @@ class LicenseTerms(Struct):
     grace_days: int | None = None
     machine: str | None = None
     trial_days: int | None = None
+    paid_with: str | None = None
 
     @property
     def is_local(self) -> bool:
@@ -104,6 +105,23 @@ class LicenseTerms(Struct):
         except (ValueError, OverflowError):
             return 0
 
+    @property
+    def _last_day_of_grace(self) -> int:
+        """The ordinal of the last day of the grace period, which may be beyond `date.max`."""
+        grace_days = DEFAULT_GRACE_DAYS if self.grace_days is None else self.grace_days
+        return (self.expires or date.max).toordinal() + grace_days
+
+    def limited_by(self, units: LicenseTerms) -> LicenseTerms:
+        """Return the terms of a price code, with the stricter limits of the code of its units."""
+        expires = min(filter(None, (self.expires, units.expires)), default=None)
+        last_day = min(self._last_day_of_grace, units._last_day_of_grace)
+        return structs.replace(
+            self,
+            expires=expires,
+            grace_days=last_day - (expires or date.max).toordinal(),
+            max_ttl=min(filter(None, (self.max_ttl, units.max_ttl)), default=None),
+        )
+
     def clamp_ttl(self, ttl_s: float) -> float:
         """Return `ttl_s`, or the vendor's limit if that is lower."""
         return ttl_s if self.max_ttl is None else min(ttl_s, self.max_ttl)
@@ -114,8 +132,7 @@ class LicenseTerms(Struct):
 
     def is_grace_over(self, day: date) -> bool:
         """Return whether a running application must give up its seat on `day`."""
-        grace_days = DEFAULT_GRACE_DAYS if self.grace_days is None else self.grace_days
-        return self.expires is not None and (day - self.expires - TOLERANCE).days > grace_days
+        return day.toordinal() - TOLERANCE.days > self._last_day_of_grace
 
     def find_violation(self, required: RequiredTerms, day: date) -> str | None:
         """Return why the code does not permit a checkout on `day`, or None if it does."""

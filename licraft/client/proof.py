@@ -132,9 +132,14 @@ class LicenseProofVerifier:
         try:
             code = self._verify_license(proof.code, granted.feature, proof.pool_key, day, required)
             key = self._verified_pool_keys.get(proof.pool_key) or _decode_public_key(proof.pool_key)
+            about, paid = (request_id or "", "granted"), granted.paid
+            payment = (proof.units_code or "", paid.count if paid else 0)
             version = _verify_proof_signature(
-                key, proof, nonce, [seat], [(request_id or "", "granted")], [proof.code], day
+                key, proof, nonce, [seat], [about], [proof.code], [payment], day
             )
+            if (paid.feature if paid else None) != code.paid_with:
+                raise _InvalidProof("its payment does not match its license code")
+            code = self._verify_units(code, proof.units_code, day)
             if (
                 version == 1
                 and request_id
@@ -155,7 +160,9 @@ class LicenseProofVerifier:
     def terms_of(self, granted: Authorization) -> LicenseTerms:
         """Return the signed terms of a checkout that `verify_checkout` has accepted."""
         assert granted.proof
-        return self._verify_license_code_signature(granted.proof.code or "")
+        terms = self._verify_license_code_signature(granted.proof.code or "")
+        units = granted.proof.units_code
+        return terms.limited_by(self._verify_license_code_signature(units)) if units else terms
 
     def verify_offline_seat(
         self,
@@ -226,10 +233,11 @@ class LicenseProofVerifier:
         if proof is None or key is None or not isinstance(nonce, str) or len(told) < len(renewed):
             return False
         asked = [(before, result.status) for before, result, _, _ in renewed]
-        codes = [_delivered_code(proof, result) for _, result, _, _ in renewed]
+        codes = [_delivered_code(proof, result.license_code) for _, result, _, _ in renewed]
+        payments = [(_delivered_code(proof, row.units_license_code), 0) for _, row, _, _ in renewed]
         try:
             version = _verify_proof_signature(
-                key, proof, nonce, told, asked, codes, utc_now().date()
+                key, proof, nonce, told, asked, codes, payments, utc_now().date()
             )
         except _InvalidProof:
             return False
@@ -250,12 +258,24 @@ class LicenseProofVerifier:
         `is_valid_renewal` must have accepted `answer`.
         """
         proof = answer.proof
-        if proof is None or not (code := _delivered_code(proof, result)):
+        if proof is None or not (code := _delivered_code(proof, result.license_code)):
             return None
+        day = utc_now().date()
         try:
-            return self._verify_license(code, feature, proof.pool_key, utc_now().date(), required)
+            terms = self._verify_license(code, feature, proof.pool_key, day, required)
+            return self._verify_units(terms, _delivered_code(proof, result.units_license_code), day)
         except _InvalidProof:
             return None
+
+    def _verify_units(self, price: LicenseTerms, text: str | None, day: date) -> LicenseTerms:
+        """Check the code of a product's units, if there is one, and return the combined terms."""
+        if not text:
+            return price
+        feature, pool_key = price.paid_with or "", price.pool_key or ""
+        try:
+            return price.limited_by(self._verify_license(text, feature, pool_key, day, ANY_TERMS))
+        except _InvalidProof as fault:
+            raise _InvalidProof(f"for the units that were paid, {fault}") from None
 
     def _verify_license(
         self, text: str, feature: str, pool_key: str, day: date, required: RequiredTerms
@@ -346,6 +366,7 @@ def _verify_proof_signature(
     seats: Sequence[tuple[str, str, int, float]],
     asked: Sequence[tuple[str, str]],
     codes: Sequence[str],
+    payments: Sequence[tuple[str, int]],
     day: date,
 ) -> int:
     """Verify the signature of a license proof, and return the version of its format.
@@ -354,20 +375,23 @@ def _verify_proof_signature(
     """
     if proof.site is not None:
         key = _verify_site_delegation(key, proof.site, {feature for _, feature, _, _ in seats}, day)
+    fault = "its proof is not signed by the licensed pool's key"
+    if any(code for code, _ in payments):
+        text = proof_text(nonce, proof.server, proof.pool_key, seats, asked, codes, payments)
+        _require_valid_signature(key, proof.signature, text, fault)
+        return 4
     for version, signed_codes in ((3, codes), (2, None)):
         text = proof_text(nonce, proof.server, proof.pool_key, seats, asked, signed_codes)
         if _is_valid_signature(key, proof.signature, text):
             return version
     text = proof_text(nonce, proof.server, proof.pool_key, seats)
-    _require_valid_signature(
-        key, proof.signature, text, "its proof is not signed by the licensed pool's key"
-    )
+    _require_valid_signature(key, proof.signature, text, fault)
     return 1
 
 
-def _delivered_code(proof: Proof, result: HeartbeatResult) -> str:
+def _delivered_code(proof: Proof, index: int | None) -> str:
     """Return the license code that a heartbeat result refers to, or "" if there is none."""
-    codes, index = proof.codes or [], result.license_code
+    codes = proof.codes or []
     return codes[index] if index is not None and 0 <= index < len(codes) else ""
 
 

@@ -197,6 +197,8 @@ class HeartbeatResult(Struct, omit_defaults=True):
     # The position in `proof.codes` of the license code that the seats now run under.
     license_code: int | None = None
     cause: str | None = None
+    # For a product: the position in `proof.codes` of the code of the units that were paid.
+    units_license_code: int | None = None
 
 
 HEARTBEAT_STATUSES = ("renewed", "adopted", "converted", "pending", "confirm", "lost")

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import repeat
+from typing import Any
 
 from msgspec import Struct
 from msgspec.json import encode
@@ -27,6 +28,8 @@ class Proof(Struct, omit_defaults=True):
     granted seats. In checkout responses, `code` is a license code for the feature, which the vendor
     issued for `pool_key`. `signature` and `code` are in base64url. In heartbeat responses, `codes`
     lists the license codes that the results refer to. `site` is set at a site (see `proof_text`).
+
+    For a product, `code` is its price code, and `units_code` the code of the units that were paid.
     """
 
     pool_key: str
@@ -35,6 +38,7 @@ class Proof(Struct, omit_defaults=True):
     code: str | None = None
     site: str | None = None
     codes: list[str] | None = None
+    units_code: str | None = None
 
 
 class ProvedSeats(Struct, array_like=True, frozen=True, gc=False):
@@ -49,11 +53,26 @@ class ProvedSeats(Struct, array_like=True, frozen=True, gc=False):
     code_signature: str
 
 
+class ProvedProduct(ProvedSeats, frozen=True, gc=False):
+    """A checkout of a product, as version 4 of the signed message lists it."""
+
+    units_code_signature: str
+    units: int
+
+
+def add_payment(seats: ProvedSeats, units_code_signature: str, units: int) -> ProvedProduct:
+    """Return the entry of a product's seats with what was paid for them."""
+    values: tuple[Any, ...] = (*astuple(seats), units_code_signature, units)
+    return ProvedProduct(*values)
+
+
 def encode_signed_message(
     version: int, nonce: str, server: str, pool_key: str, seats: Sequence[ProvedSeats]
 ) -> bytes:
     """Encode the message that `proof_text` describes, in the given version of its format."""
-    if version == 3:
+    if version == 4 and ProvedProduct in map(type, seats):
+        return encode(("licraft proof 4", nonce, server, pool_key, seats))
+    if version >= 3:
         return encode(("licraft proof 3", nonce, server, pool_key, seats))
     rows = [astuple(each)[2 if version == 1 else 0 : -1] for each in seats]
     return encode((f"licraft proof {version}", nonce, server, pool_key, rows))
@@ -66,6 +85,7 @@ def proof_text(
     seats: Iterable[tuple[str, str, int, float]],
     asked: Iterable[tuple[str, str]] | None = None,
     codes: Iterable[str] | None = None,
+    payments: Iterable[tuple[str, int]] = (),
 ) -> bytes:
     """Build the message that a pool signs. `seats` lists (id, feature, count, ttl in seconds).
 
@@ -77,6 +97,11 @@ def proof_text(
 
     `codes` supplies each seat's license code, or "" if the response has none for the seat. CODE is
     the code's signature, the text after its last dot. Version 2 is the same without CODE.
+
+    `payments` supplies the license code of each seat's units, or "" if the response has none, and
+    the number of units in `paid`, which is 0 for a heartbeat. A seat with such a code has two more
+    values after CODE: that code's signature, and the number. A message that lists such a seat
+    begins with "licraft proof 4".
 
     `asked` supplies ASKED and STATUS for each seat. For a checkout, ASKED is the `id` of the
     request and STATUS is `granted`. For a heartbeat, ASKED is the checkout's previous ID and STATUS
@@ -96,7 +121,7 @@ def proof_text(
         features  the features that this server may grant; omitted for all features
         expires   the last day on which it may grant them, as 2026-12-31; omitted for no expiry
     """
-    version = 1 if asked is None else 2 if codes is None else 3
+    version = 1 if asked is None else 2 if codes is None else 4
     rows = zip(
         seats, repeat(("", "")) if asked is None else asked, repeat("") if codes is None else codes
     )
@@ -104,16 +129,19 @@ def proof_text(
         ProvedSeats(*about, id, feature, count, round(ttl * 1000), code.rpartition(".")[2])
         for (id, feature, count, ttl), about, code in rows
     ]
+    for index, (code, units) in enumerate(payments):
+        if code:
+            proved[index] = add_payment(proved[index], code.rpartition(".")[2], units)
     return encode_signed_message(version, nonce, server, pool_key, proved)
 
 
 def build_proof_nonce(random: str, vendors: Iterable[str]) -> str:
     """Build a nonce that requests a license proof for one of the given vendor keys.
 
-    The keys are identified by their fingerprints. The format is `3.RANDOM.FINGERPRINT,FINGERPRINT`.
+    The keys are identified by their fingerprints. The format is `4.RANDOM.FINGERPRINT,FINGERPRINT`.
     Servers of the first releases treat it as an opaque nonce.
     """
-    return f"3.{random}.{','.join(vendors)}"
+    return f"4.{random}.{','.join(vendors)}"
 
 
 def proof_version(nonce: str) -> int:
@@ -121,7 +149,7 @@ def proof_version(nonce: str) -> int:
     version, _, rest = nonce.partition(".")
     if not version.isdecimal() or "." not in rest:
         return 1
-    return 2 if version == "2" else 3
+    return 2 if version == "2" else 3 if int(version) <= 3 else 4
 
 
 def parse_vendor_fingerprints(nonce: str) -> tuple[str, ...]:

@@ -86,7 +86,7 @@ def test_a_new_user_is_never_seen_again():
 def test_a_request_has_the_fields_of_the_python_client_and_a_fresh_id_and_nonce():
     bodies = [body for _, body in _record_checkouts("limit-proof")]
     assert msgspec.to_builtins(msgspec.convert(bodies[0], CheckoutRequest)) == bodies[0]
-    assert proof_version(bodies[0]["nonce"]) == 3
+    assert proof_version(bodies[0]["nonce"]) == 4
     assert parse_vendor_fingerprints(bodies[0]["nonce"]) == (_VENDOR,)
     assert len({body["id"] for body in bodies}) == len(bodies)
     assert len({body["nonce"] for body in bodies}) == len(bodies)

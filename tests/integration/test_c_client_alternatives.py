@@ -94,6 +94,7 @@ def test_the_proof_must_be_for_the_granted_feature(claims):
     try:
         program = claims(signer.pool.urls, vendor_key=public_text(signer.vendor.public))
         price = {"paid_with": "units", "price": 5, "pool_key": signer.pool_key}
+        paid = {"paid": signer.paid}
         for granted, licensed, fault in [
             ("cad", "pro", "its license code is for another feature"),
             ("pro", "pro", "the licensed pool did not sign this response"),
@@ -101,7 +102,7 @@ def test_the_proof_must_be_for_the_granted_feature(claims):
         ]:
             signer.code = make_code(signer.vendor, feature=licensed, **price)
             signer.server.always[GRANT] = Reply(
-                201, lambda body, granted=granted: signer.grant(body | {"feature": granted})
+                201, lambda body, granted=granted: signer.grant(body | {"feature": granted}) | paid
             )
             result = program.take_any("pro", "cad")
             assert (result.code, fault in result.text) == (NOT_PROVED if fault else 0, True)

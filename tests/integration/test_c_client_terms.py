@@ -43,19 +43,26 @@ class SigningServer:
         self.server = self.pool.members[0]
         self.pool_key = encode(self._key.public_key().public_bytes_raw())
         self.version, self.code, self.swapped_code, self.replaced = 3, "", "", set()
+        self.units_code, self.paid = "", {"feature": "units", "count": 5}
         self.server.always[CHECKOUTS] = Reply(201, self.grant)
         self.server.always[HEARTBEATS] = Reply(200, self.renew)
 
     def make_code(self, **terms):
         return make_code(self.vendor, feature="cad", count=1, pool_key=self.pool_key, **terms)
 
+    def sell_product(self, price, units):
+        self.code = self.make_code(paid_with="units", price=5, **price)
+        units = {"feature": "units", "count": 9, "pool_key": self.pool_key} | units
+        self.units_code = make_code(units.pop("key", self.vendor), **units)
+
     def sign(self, text):
         return encode(self._key.sign(text))
 
-    def _prove(self, body, ids, asked):
+    def _prove(self, body, ids, asked, units=0):
         seats = [(id, "cad", 1, self.pool.ttl) for id in ids]
         newer = [asked, [self.code] * len(ids)][: self.version - 1]
-        text = proof_text(body["nonce"], "alpha", self.pool_key, seats, *newer)
+        paid = [(self.units_code, units)]
+        text = proof_text(body["nonce"], "alpha", self.pool_key, seats, *newer, payments=paid)
         return {"pool_key": self.pool_key, "server": "alpha", "signature": self.sign(text)}
 
     def grant(self, body):
@@ -63,7 +70,9 @@ class SigningServer:
         granted = self.server.authorization(body) | {"heartbeat": 0.3}
         if not self.code:
             return granted
-        proof = self._prove(body, [body["id"]], [(body["id"], "granted")])
+        proof = self._prove(body, [body["id"]], [(body["id"], "granted")], units=5)
+        if self.units_code:
+            granted["paid"], proof["units_code"] = self.paid, self.units_code
         return granted | {"proof": proof | {"code": self.swapped_code or self.code}}
 
     def renew(self, body):
@@ -72,10 +81,12 @@ class SigningServer:
         if token in self.replaced:
             return {"results": [{"id": id, "status": "lost", "code": "not_found"}]}
         result = {"id": id, "status": "renewed", "ttl": self.pool.ttl, "license_code": 1}
+        if self.units_code:
+            result["units_license_code"] = 0
         proof = self._prove(body, [id], [(id, "renewed")])
         return {
             "results": [result],
-            "proof": proof | {"codes": ["", self.swapped_code or self.code]},
+            "proof": proof | {"codes": [self.units_code, self.swapped_code or self.code]},
         }
 
     def wait_for_heartbeats(self, count=2):
@@ -151,6 +162,38 @@ def test_the_ttl_is_limited_at_checkout_and_on_renewal(signer, program):
     signer.pool.ttl = 3600.0
     eventually(lambda: program.held(1).ttl_ms == 60_000)
     assert program.take().ttl_ms == 60_000
+
+
+def test_a_product_needs_the_vendors_units_and_the_signed_payment(signer, program):
+    expired = {"expires": TODAY - timedelta(days=3)}
+    for unfit in ({"key": generate()}, {"feature": "coins"}, {"pool_key": None}, expired):
+        signer.sell_product({}, unfit)
+        assert "for the units that were paid" in program.take().text
+    signer.sell_product({}, {})
+    signer.paid = {"feature": "units", "count": 1}
+    assert "did not sign this response" in program.take().text
+    signer.sell_product({}, {"feature": "coins"})
+    signer.paid = {"feature": "coins", "count": 5}
+    assert "its payment does not match" in program.take().text
+
+
+def test_a_product_has_the_lower_max_ttl_of_its_codes(signer, program):
+    signer.pool.ttl = 3600.0
+    for seat, limits in enumerate([(60, 90), (90, 60), (None, 60)]):
+        signer.sell_product(*({"max_ttl": limit} for limit in limits))
+        assert program.take(seat=seat).ttl_ms == 60_000
+
+
+def test_a_product_ends_with_the_grace_period_of_its_latest_units(signer, program):
+    signer.sell_product({"expires": NEXT_YEAR}, {"expires": TODAY})
+    assert (program.take().held, program.text("expires")) == (1, str(TODAY))
+    last_day = TODAY + timedelta(days=20)
+    terms = {"pool_key": signer.pool_key, "expires": last_day, "grace_days": 0}
+    signer.units_code = make_code(signer.vendor, feature="units", count=9, **terms)
+    eventually(lambda: program.text("expires") == str(last_day))
+    program.do("days", 22)
+    assert program.until(ENDED)[-1] == ENDED
+    assert f"its license expired on {last_day}" in program.held().text
 
 
 def test_a_heartbeat_delivers_a_renewal(signer, program):

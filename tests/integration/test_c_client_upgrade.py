@@ -102,7 +102,7 @@ def test_a_priced_alternative_keeps_its_price_in_a_failover(make_pool, claims):
     assert program.paid() == ("units", 25)
 
 
-@pytest.mark.parametrize("release", ["1d774c8", "94bd2dce"])
+@pytest.mark.parametrize("release", ["1d774c8", "94bd2dce", "5a956fb1"])
 def test_a_released_c_client_verifies_a_price_code(release, make_pool, tmp_path):
     build = f"""git -C '{ROOT}' archive {release} clients/c | tar -x
         cc -DLICRAFT_OPENSSL clients/c/tests/commands.c clients/c/licraft.c -o commands \

@@ -3,21 +3,30 @@
 A customer can make the pool trust a key of their own, and sign any price or units with it.
 """
 
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from itertools import count
 
 import pytest
+from msgspec.structs import replace
 
+from licraft.client.license_terms import ANY_TERMS
 from licraft.client.proof import LicenseProofVerifier
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate, public_text
 from licraft.licensing.license_file import write_license_file
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingRequest
-from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo, HeartbeatRequest
+from licraft.schema.checkouts import (
+    Authorization,
+    CheckoutRequest,
+    ClientInfo,
+    FeatureCount,
+    HeartbeatRequest,
+)
 from licraft.schema.offline import OfflineRenewal, OfflineRequest
 from licraft.schema.problems import Problem
 from licraft.testing import InProcessPool
+from licraft.testing.clock import WALL_S
 
 TTL_S = 12.0
 CUSTOMER = generate()
@@ -29,6 +38,11 @@ RELEASED_NONCE = "a-nonce-without-vendor-keys"
 @pytest.fixture(name="pool")
 def pool_fixture():
     return InProcessPool(ttl_s=TTL_S)
+
+
+@pytest.fixture(autouse=True)
+def clients_have_the_pools_date(monkeypatch):
+    monkeypatch.setattr("licraft.client.proof.utc_now", lambda: datetime.fromtimestamp(WALL_S, UTC))
 
 
 def sign(pool, key, **fields):
@@ -84,7 +98,7 @@ async def is_renewed_with_proof(pool, seat):
     nonce = make_nonce(pool.key)
     answer = pool.server("beta").heartbeat(HeartbeatRequest([seat.token], nonce=nonce))
     _, answer = answer if isinstance(answer, tuple) else await answer
-    return bool(answer.proof and answer.proof.codes == [seat.proof.code])
+    return bool(answer.proof and seat.proof.code in (answer.proof.codes or ()))
 
 
 async def take_offline(pool):
@@ -205,3 +219,107 @@ async def test_an_offline_seat_is_not_extended_at_its_old_price(pool, is_vendors
         seat = await take_offline(pool)
         await install(pool, bought, sim)
         assert "they cost 25 units now, and hold 1" in (await renew_offline(pool, seat)).detail
+
+
+class Application:
+    """Checks `sim` out and renews it with the verifier of the Python client."""
+
+    def __init__(self, pool, version=4):
+        self.pool, self.version = pool, version
+        self.verifier = LicenseProofVerifier(public_text(pool.key.public))
+
+    def make_nonce(self):
+        nonce = self.verifier.make_nonce()
+        return RELEASED_NONCE if self.version == 1 else f"{self.version}{nonce[1:]}"
+
+    def find_fault(self, seat):
+        return self.verifier.verify_checkout(self.request.nonce, seat, request_id=self.request.id)
+
+    async def start(self, user="ann", **more):
+        self.request = make_request(user, nonce=self.make_nonce(), **more)
+        _, self.seat = await self.pool.checkout("beta", self.request)
+        assert self.find_fault(replace(self.seat)) is None
+        return self
+
+    async def renew(self, at="beta"):
+        """Return the signed ttl and the delivered terms."""
+        nonce, seat = self.make_nonce(), self.seat
+        answer = self.pool.server(at).heartbeat(HeartbeatRequest([seat.token], nonce=nonce))
+        _, answer = answer if isinstance(answer, tuple) else await answer
+        assert self.verifier.is_valid_renewal(nonce, answer, [(seat.id, "sim", seat.count)])
+        (row,) = answer.results
+        assert self.version == 4 or row.units_license_code is None
+        return row.ttl, self.verifier.delivered_terms(answer, row, "sim", ANY_TERMS)
+
+
+@pytest.mark.parametrize("way", ["plain", "leveled", "step"])
+@pytest.mark.parametrize(("of_units", "of_price"), [(30, None), (30, 60), (60, 30)])
+async def test_the_signed_ttl_obeys_both_codes_in_every_format(way, of_units, of_price):
+    async with InProcessPool(ttl_s=600) as pool:
+        bought = units(pool, pool.key, 100, max_ttl=of_units)
+        level = "user" if way == "leveled" else ""
+        await install(pool, bought, price(pool, pool.key, 25, level=level, max_ttl=of_price))
+        more = {}
+        if way == "step":
+            owner, more = ClientInfo("prolog", "ann", "control"), {"booking": "4711"}
+            await pool.server("beta").book(BookingRequest("4711", {"sim": 4}, 3600.0, client=owner))
+        for version in (1, 2, 3, 4):
+            program = await Application(pool, version).start(**more)
+            assert (program.seat.ttl, program.seat.heartbeat) == (30, 10)
+            assert program.seat.proof.units_code == (bought.code if version == 4 else None)
+            assert [(await program.renew(at))[0] for at in ("beta", "alpha")] == [30, 30]
+
+
+async def test_a_group_has_the_lowest_max_ttl_of_the_units_that_it_holds():
+    async with InProcessPool(ttl_s=600) as pool:
+        today = pool.server("beta").state.pool_day
+        lax = units(pool, pool.key, 10, expires=today + timedelta(days=50))
+        strict = units(pool, pool.key, 10, max_ttl=30)
+        await install(pool, lax, strict, price(pool, pool.key, 10, level="user"))
+        programs = [await Application(pool).start(count=seats) for seats in (1, 2, 1)]
+        assert programs[2].seat.ttl == 30
+        assert [(await program.renew())[0] for program in programs] == [30, 30, 30]
+
+
+async def test_a_proxy_cannot_change_what_was_paid(pool):
+    async with pool:
+        await install(pool, units(pool, pool.key, 100), price(pool, pool.key, 25))
+        program = await Application(pool).start()
+        seat = program.seat
+        for paid in (FeatureCount("units", 1), FeatureCount("coins", 25), None):
+            assert program.find_fault(replace(seat, paid=paid))
+        for code in (None, units(pool, pool.key, 500).code):
+            assert program.find_fault(replace(seat, proof=replace(seat.proof, units_code=code)))
+
+
+@pytest.mark.parametrize("level", ["", "user"])
+async def test_heartbeats_deliver_the_renewal_of_the_units(pool, level):
+    async with pool:
+        today, sim = pool.server("beta").state.pool_day, price(pool, pool.key, 25, level=level)
+        first, second = (today + timedelta(days=days) for days in (50, 400))
+        await install(pool, sim, units(pool, pool.key, 25, expires=first))
+        program = await Application(pool).start()
+        assert program.verifier.terms_of(program.seat).expires == first
+        await install(pool, sim, units(pool, pool.key, 25, expires=second))
+        await program.renew()
+        await pool.advance(1)
+        assert (await program.renew())[1].expires == second
+
+
+@pytest.mark.parametrize("level", ["", "user"])
+async def test_expired_units_are_succeeded_only_if_the_remaining_ones_have_room(level):
+    async with InProcessPool(ttl_s=600, wall_believed_after_s=0.0) as pool:
+        today = pool.server("beta").state.pool_day
+        codes = units(pool, pool.key, 25, expires=today), units(pool, pool.key, 25)
+        await install(pool, *codes, price(pool, pool.key, 25, level=level))
+        programs = [await Application(pool).start(user) for user in ("ann", "bob")]
+        lasting, expiring = sorted(programs, key=lambda p: p.seat.proof.units_code == codes[0].code)
+        for clock in pool.clocks.values():
+            clock.set_wall(clock.wall() + 86_400)
+        await pool.advance(12)
+        assert [bool((await each.renew())[1]) for each in (lasting, expiring)] == [True, False]
+        await pool.checkin("beta", lasting.seat.token)
+        for _ in range(2):
+            await pool.advance(2)
+            _, terms = await expiring.renew()
+        assert terms.expires is None

@@ -697,7 +697,7 @@ async def test_only_the_vendors_own_price_and_units_get_a_proof(level):
         answer = pool.server("gamma").heartbeat(HeartbeatRequest([seats[0].token], nonce=nonce))
         _, answer = answer if isinstance(answer, tuple) else await answer
         assert verifier.is_valid_renewal(nonce, answer, [(seats[0].id, "sim", 1)])
-        assert answer.proof.codes == [seats[0].proof.code]
+        assert answer.proof.codes == [seats[0].proof.code, seats[0].proof.units_code]
 
 
 # Offline seats and bookings

@@ -101,17 +101,18 @@ static char *build_checkout_body(struct client *client, struct acquire_request *
 static int verify_grant(const struct acquire_request *acquire, struct seat *seat, const char *proof,
                         licraft_error *why) {
     struct text parts[PROOF_VERSIONS] = {{0}};
-    const char *code = json_member(proof, "code"), *asked = seat->request_id;
+    struct shown_codes shown = {json_member(proof, "code"), json_member(proof, "units_code")};
+    const char *asked = seat->request_id;
     if (!json_string(json_member(proof, "pool_key"), seat->pool_key, sizeof seat->pool_key))
         return set_error(why, LICRAFT_NOT_PROVED, NO_PROOF_CAUSES);
-    add_to_proof(parts, asked, "granted", seat->id, seat, seat->ttl, code);
+    add_to_proof(parts, asked, "granted", seat->id, seat, seat->ttl, shown, seat->paid.units);
     int version =
         verify_pool_signature(proof, seat->pool_key, acquire->nonce, seat->feature, parts);
     free_proof_parts(parts);
     /* A 0.1 proof does not cover the request ID, but there the checkout ID starts with it, unless
        the seat is shared. */
     seat->is_signed = version > 1 || (version && !strncmp(seat->id, asked, strlen(asked)));
-    if (verify_license(seat, code, acquire->version, acquire->required, why)) return why->code;
+    if (verify_shown_codes(seat, shown, acquire->version, acquire->required, why)) return why->code;
     const char *share = json_member(seat->options, "share");
     if (!seat->is_signed && !(version && share && !json_equals(share, "")))
         return set_error(why, LICRAFT_NOT_PROVED, "the licensed pool did not sign this response");

@@ -81,7 +81,8 @@ struct seat {
     /* If nonzero, the seat continues under a checkout that the pool did not sign, which other
        clients may hold too. It ends at this time, unless it gets a new proof. */
     double unsigned_until;
-    char code_signature[SIGNATURE_SIZE]; /* identifies the license code */
+    /* These identify the license code and, for a product, the code of its units. */
+    char code_signature[SIGNATURE_SIZE], units_code_signature[SIGNATURE_SIZE];
     char request_id[REQUEST_ID_SIZE];
     /* A request for a new proof that got no response, and may have replaced the checkout. */
     char pending_id[NONCE_SIZE], pending_nonce[PROOF_NONCE_SIZE];

@@ -169,22 +169,30 @@ static void apply_heartbeat_result(struct client *client, struct seat *seat, str
 }
 
 /* Return the license code that a heartbeat result refers to, as a JSON string, or NULL. */
-static const char *find_delivered_code(const char *response, const char *result) {
+static const char *find_delivered_code(const char *response, const char *position) {
     const char *code = json_first(json_member(json_member(response, "proof"), "codes"));
-    double index = json_number(json_member(result, "license_code"), -1);
+    double index = json_number(position, -1);
     for (; code && index > 0; index--) code = json_next(code);
     return index < 0 ? NULL : code;
 }
 
-/* Move a seat to the license code that a signed heartbeat delivered, if its terms permit the seat.
+static struct shown_codes find_delivered_codes(const char *response, const char *result) {
+    struct shown_codes shown = {
+        find_delivered_code(response, json_member(result, "license_code")),
+        find_delivered_code(response, json_member(result, "units_license_code"))};
+    return shown;
+}
+
+/* Move a seat to the license codes that a signed heartbeat delivered, if they permit the seat.
    The caller holds the lock. */
-static void adopt_delivered_code(struct seat *seat, const char *code) {
+static void adopt_delivered_codes(struct seat *seat, struct shown_codes shown) {
     char signature[SIGNATURE_SIZE], *options = seat->options;
-    if (!code || !seat->claim || seat->unsigned_until > 0 ||
-        !strcmp(copy_code_signature(code, signature), seat->code_signature))
+    if (!shown.code || !seat->claim || seat->unsigned_until > 0 ||
+        (!strcmp(copy_code_signature(shown.code, signature), seat->code_signature) &&
+         !strcmp(copy_code_signature(shown.units_code, signature), seat->units_code_signature)))
         return;
     seat->options = NULL;
-    verify_license(seat, code, seat->claim->version, seat->claim->required, NULL);
+    verify_shown_codes(seat, shown, seat->claim->version, seat->claim->required, NULL);
     if (seat->options) free(options);
     else seat->options = options;
 }
@@ -208,7 +216,7 @@ static int verify_heartbeat_proof(struct seat **batch, int count, const char *re
             feature = batch[i]->feature;
             add_to_proof(parts, batch[i]->id, status, id, batch[i],
                          json_number(json_member(result, "ttl"), 0),
-                         find_delivered_code(response, result));
+                         find_delivered_codes(response, result), 0);
             good &= !pool_key || !strcmp(pool_key, batch[i]->pool_key);
             pool_key = batch[i]->pool_key;
             good &= base64(pool_key, strlen(pool_key), key, sizeof key) == 32 &&
@@ -232,7 +240,7 @@ static int make_nonce(char *into) {
 static int make_proof_nonce(const struct client *client, char *into) {
     char random[NONCE_SIZE];
     if (!make_nonce(random)) return 0;
-    snprintf(into, PROOF_NONCE_SIZE, "3.%s.%s", random, client->fingerprints);
+    snprintf(into, PROOF_NONCE_SIZE, "4.%s.%s", random, client->fingerprints);
     return 1;
 }
 
@@ -301,7 +309,7 @@ static enum verdict send_heartbeat(struct session *session, struct server_walk *
         for (int i = 0; i < count && result; i++) {
             if (!batch[i]->asked) continue;
             if (version >= 3 && is_renewed(result))
-                adopt_delivered_code(batch[i], find_delivered_code(response.body, result));
+                adopt_delivered_codes(batch[i], find_delivered_codes(response.body, result));
             apply_heartbeat_result(client, batch[i], server, result, response.sent_at);
             result = json_next(result);
         }

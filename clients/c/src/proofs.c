@@ -1,6 +1,6 @@
 /* ---- License proofs: see "Proofs" in docs/http.rst ---- */
 
-#define PROOF_VERSIONS 3
+#define PROOF_VERSIONS 4
 #define TOLERANCE_DAYS 1 /* for time zones and clock errors */
 #define DEFAULT_GRACE_DAYS 7
 #define DEFAULT_MAX_OFFLINE_S (30 * DAY_S)
@@ -115,16 +115,25 @@ static const char *copy_code_signature(const char *code, char *into) {
     return into;
 }
 
+/* The license codes that a response has for a seat, as JSON strings or NULL. */
+struct shown_codes {
+    const char *code;
+    const char *units_code; /* if `code` is a price code */
+};
+
 /* Append a seat to the data that the pool must sign, in each version of the proof format. */
 static void add_to_proof(struct text parts[PROOF_VERSIONS], const char *asked, const char *status,
-                         const char *id, const struct seat *seat, double ttl, const char *code) {
+                         const char *id, const struct seat *seat, double ttl,
+                         struct shown_codes shown, int32_t units) {
     char signature[SIGNATURE_SIZE];
     for (int version = 1; version <= PROOF_VERSIONS; version++) {
         struct text *part = &parts[version - 1];
         add(part, part->size ? ",[" : "[");
         if (version >= 2) add_json(part, "?,?,", asked, status);
         add_json(part, "?,?,#,#", id, seat->feature, (double)seat->count, ttl * 1000);
-        if (version >= 3) add_json(part, ",?", copy_code_signature(code, signature));
+        if (version >= 3) add_json(part, ",?", copy_code_signature(shown.code, signature));
+        if (version >= 4 && shown.units_code)
+            add_json(part, ",?,#", copy_code_signature(shown.units_code, signature), (double)units);
         add(part, "]");
     }
 }
@@ -166,7 +175,9 @@ static int verify_pool_signature(const char *proof, const char *pool_key, const 
         base64(found, strlen(found), signature, sizeof signature) != 64 ||
         !verify_site_delegation(proof, feature, key))
         return 0;
-    for (int form = PROOF_VERSIONS; form && !good; form--) {
+    /* Version 4 is for exactly those responses that have a units code, which makes it longer. */
+    int has_units = parts[3].size != parts[2].size;
+    for (int form = has_units ? 4 : 3; form >= (has_units ? 4 : 1) && !good; form--) {
         struct text text = {0};
         add_json(&text, "['licraft proof #',?,?,?,[", (double)form, nonce, server, pool_key);
         add(&text, parts[form - 1].data ? parts[form - 1].data : "");
@@ -206,6 +217,10 @@ static void read_license(struct seat *seat, const char *license) {
     seat->options = text.data;
 }
 
+static int read_grace_days(const char *license) {
+    return (int)clamp(0, json_number(json_member(license, "grace_days"), DEFAULT_GRACE_DAYS), 365);
+}
+
 /* Copy the limits that a license code sets for proved seats into a seat. */
 static void read_license_limits(struct seat *seat, const char *license) {
     const char *offline = json_member(json_member(license, "options"), "offline");
@@ -213,8 +228,23 @@ static void read_license_limits(struct seat *seat, const char *license) {
     json_string(offline, duration, sizeof duration);
     seat->max_offline_s = offline ? parse_duration(duration) : DEFAULT_MAX_OFFLINE_S;
     seat->max_ttl = json_number(json_member(license, "max_ttl"), 0);
-    seat->grace_days =
-        (int)clamp(0, json_number(json_member(license, "grace_days"), DEFAULT_GRACE_DAYS), 365);
+    seat->grace_days = read_grace_days(license);
+}
+
+/* Apply the limits in the code of a product's units, where they are stricter than the seat's. */
+static void apply_units_limits(struct seat *seat, const char *units) {
+    char expires[sizeof seat->expires];
+    double max_ttl = json_number(json_member(units, "max_ttl"), 0);
+    if (max_ttl > 0 && (seat->max_ttl <= 0 || max_ttl < seat->max_ttl)) seat->max_ttl = max_ttl;
+    if (!json_string(json_member(units, "expires"), expires, sizeof expires)) return;
+    long last_day = parse_date(expires), grace_ends = last_day + read_grace_days(units);
+    if (*seat->expires && parse_date(seat->expires) + seat->grace_days < grace_ends)
+        grace_ends = parse_date(seat->expires) + seat->grace_days;
+    if (!*seat->expires || last_day < parse_date(seat->expires)) {
+        strcpy(seat->expires, expires);
+        seat->license_days = (int)clamp(0, (double)(last_day - current_day()), 1e9);
+    }
+    seat->grace_days = (int)(grace_ends - parse_date(seat->expires));
 }
 
 /* Return whether a code is node-locked or a trial. Such a code never licenses a pool. */
@@ -224,13 +254,16 @@ static int is_local_code(const char *license) {
     return (machine && *machine != 'n') || (days && *days != 'n');
 }
 
-/* Check the terms of a license code against a seat, and the version and options that the
-   application requested. Returns a result code and sets `why`. */
-static int check_license_terms(const struct seat *seat, const char *license, const char *version,
-                               const char *required, licraft_error *why) {
+/* Check the terms of a license code for `feature` against a seat, and the version and options that
+   the application requested. `license` is NULL if the vendor did not sign it.
+   Returns a result code and sets `why`. */
+static int check_license_terms(const struct seat *seat, const char *license, const char *feature,
+                               const char *version, const char *required, licraft_error *why) {
     char found[OPTION_SIZE];
+    if (!license)
+        return set_error(why, LICRAFT_NOT_PROVED, "its license code is not signed by the vendor");
     if (!json_string(json_member(license, "feature"), found, sizeof found) ||
-        strcmp(found, seat->feature))
+        strcmp(found, feature))
         return set_error(why, LICRAFT_NOT_PROVED, "its license code is for another feature");
     if (is_local_code(license))
         return set_error(why, LICRAFT_NOT_PROVED,
@@ -256,13 +289,41 @@ static int verify_license(struct seat *seat, const char *code, const char *versi
                           const char *required, licraft_error *why) {
     char *text = decode_signed(code, seat->client->vendor_keys, seat->client->keys);
     const char *license = json_validate(text);
-    int result = license ? check_license_terms(seat, license, version, required, why)
-                         : set_error(why, LICRAFT_NOT_PROVED,
-                                     "its license code is not signed by the vendor");
+    int result = check_license_terms(seat, license, seat->feature, version, required, why);
     if (!result) {
         read_license(seat, license);
         read_license_limits(seat, license);
         copy_code_signature(code, seat->code_signature);
+    }
+    free(text);
+    return result;
+}
+
+/* Return whether a seat was paid with the feature that `code` names: none, unless it is a price
+   code. This does not verify the code. */
+static int matches_payment(const struct seat *seat, const char *code) {
+    char feature[FEATURE_SIZE], *text = decode_signed(code, NULL, 0);
+    json_string(json_member(json_validate(text), "paid_with"), feature, sizeof feature);
+    free(text);
+    return !strcmp(feature, seat->paid.feature);
+}
+
+/* Do the same as `verify_license` for all the codes that a response has for a seat. */
+static int verify_shown_codes(struct seat *seat, struct shown_codes shown, const char *version,
+                              const char *required, licraft_error *why) {
+    char *text = decode_signed(shown.units_code, seat->client->vendor_keys, seat->client->keys);
+    const char *units = json_validate(text);
+    licraft_error fault;
+    int result;
+    if (!matches_payment(seat, shown.code))
+        result = set_error(why, LICRAFT_NOT_PROVED, "its payment does not match its license code");
+    else if (shown.units_code &&
+             check_license_terms(seat, units, seat->paid.feature, NULL, NULL, &fault))
+        result = set_error(why, LICRAFT_NOT_PROVED, "for the units that were paid, %s", fault.text);
+    else result = verify_license(seat, shown.code, version, required, why);
+    if (!result) {
+        if (units) apply_units_limits(seat, units);
+        copy_code_signature(shown.units_code, seat->units_code_signature);
     }
     free(text);
     return result;

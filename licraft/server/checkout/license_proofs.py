@@ -5,7 +5,8 @@ issuing a proof only takes a signature. Otherwise the pool must not prove more s
 than that code has. Each checkout with a proof then also needs a quota claim (see `core.quota`).
 
 A heartbeat response names the code that each seat runs under, which is how a client learns of a
-renewal.
+renewal. A product runs under two codes, its price code and the code of its units, and the vendor's
+limits in both apply.
 
 A client asks for a proof by sending a nonce. A retry gets a proof only if it has the same nonce as
 the original request. Otherwise many clients could replay one request with their own nonces, and
@@ -38,7 +39,12 @@ from licraft.schema.checkouts import (
     HeartbeatRequest,
     HeartbeatResult,
 )
-from licraft.schema.license_proofs import ProvedSeats, parse_vendor_fingerprints, proof_version
+from licraft.schema.license_proofs import (
+    ProvedSeats,
+    add_payment,
+    parse_vendor_fingerprints,
+    proof_version,
+)
 from licraft.schema.problems import Problem
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.checkout.named_users import has_proved_place
@@ -56,6 +62,8 @@ _COMMIT_RETRY_DELAY_S = 0.05
 _RETRY_S = 1.0
 _NONCE_CACHE_SLACK = 1000
 """The nonce cache is not pruned until it has at least this many entries."""
+_UNITS_MIN_VERSION = 5
+"""Servers of earlier state versions would drop the units' code from a proof that they relay."""
 _NO_CLAIM = QuotaClaim((), "", 0)
 
 ResponseT = TypeVar("ResponseT", Authorization, CheckoutsAnswer, HeartbeatAnswer)
@@ -93,6 +101,10 @@ class ProofIssuer:
     @property
     def _state(self) -> PoolState:
         return self._context.state
+
+    def _shows_units(self, nonce: str) -> bool:
+        """Return whether a product's proof for this nonce includes what was paid."""
+        return proof_version(nonce) >= 4 and self._state.version >= _UNITS_MIN_VERSION
 
     # -- checkouts --------------------------------------------------------------------------
 
@@ -141,25 +153,64 @@ class ProofIssuer:
         wanted = filter_for_request(request)
         for each in _grants_in_response(response):
             fields = decode_trusted_token(each.token)
-            group = self._find_proving_code(each.id, wanted, fields, may_succeed=False)
-            if group is not None:
+            group = self._find_seat_code(each.id, wanted, fields)
+            if group is None:
+                continue
+            if fields.product is None:
                 self._add_proof(request, each, group)
+            elif price := self._find_price(each.id, wanted, fields, may_succeed=False):
+                each.ttl = self._limit_ttl_by_group(each.ttl, fields)
+                self._add_proof(request, each, price, units=group)
 
-    def _find_proving_code(
+    def _find_seat_code(self, id: str, wanted: CodeFilter, fields: TokenFields) -> CodeGroup | None:
+        """Return the license code that proves a checkout's seats: for a product, its units."""
+        if fields.product is not None:
+            wanted = CodeFilter(vendors=wanted.vendors or ())
+            if not fields.count:
+                return self._find_group_code(fields, wanted.vendors or ())
+        return self._codes.find_proving_group(id, fields.feature, wanted, fields)
+
+    def _find_group_code(self, fields: TokenFields, vendors: tuple[str, ...]) -> CodeGroup | None:
+        """Return the units' code for a product that is leveled or free, and so holds no units.
+
+        Of a group's codes, that is the first to expire. The group's claims stay under their terms
+        when a code expires, so another code takes its place only while all units in use fit.
+        """
+        state, feature = self._state, fields.feature
+        provable, keys = self._signer.provable_seats(feature, vendors), self._group_terms(fields)
+        if keys and parse_terms(keys[0]).expires < state.pool_day.isoformat():
+            seats = state.table.features.get(feature)
+            proved = state.rights.proofs.get(feature, 0)
+            if seats is None or seats.excess_seats or proved > provable.seats:
+                return None
+        own = next((provable.groups[key] for key in keys if key in provable.groups), None)
+        return own or max(provable.groups.values(), key=lambda g: g.terms.expires, default=None)
+
+    def _group_terms(self, fields: TokenFields) -> list[str]:
+        """Return the keys of the terms of a leveled checkout's units, by their last day."""
+        rights, product = self._state.rights, fields.product
+        if product is None or not product.is_leveled:
+            return []
+        group = rights.groups.get(product.group)
+        members = group.members if group and rights.proved_terms.get(fields.feature) else ()
+        keys = {key for id in members for key, _ in rights.held.get(id, _NO_CLAIM).proved_terms}
+        return sorted(keys or [fields.license_terms], key=lambda k: (parse_terms(k).expires, k))
+
+    def _limit_ttl_by_group(self, ttl_s: float, fields: TokenFields) -> float:
+        """Apply the limits of all codes of a leveled checkout's units. A proof shows only one."""
+        for key in self._group_terms(fields):
+            ttl_s = _limit_ttl(ttl_s, parse_terms(key).max_ttl)
+        return ttl_s
+
+    def _find_price(
         self, id: str, wanted: CodeFilter, fields: TokenFields, *, may_succeed: bool
-    ) -> CodeGroup | LicensedPrice | None:
-        """Return the license code that a checkout's proof shows: for a product, its price code.
+    ) -> LicensedPrice | None:
+        """Return the vendor's price that a checkout has paid, if it is for a product.
 
-        The vendor must have licensed the price that was paid, and the units too. With
-        `may_succeed`, a renewal at another price will do, because a holder keeps its price.
+        With `may_succeed`, a renewal at another price will do, because a holder keeps its price.
         """
         product, vendors = fields.product, wanted.vendors or ()
         if product is None:
-            return self._codes.find_proving_group(id, fields.feature, wanted, fields)
-        # The units of a leveled checkout are counted when its group gets them.
-        if fields.count and not self._codes.find_proving_group(
-            id, fields.feature, CodeFilter(vendors=vendors), fields
-        ):
             return None
         if may_succeed:
             return self._pricing.find_successor(fields.feature, product, vendors)
@@ -176,6 +227,7 @@ class ProofIssuer:
         request: CheckoutRequest | CheckoutsRequest,
         granted: Authorization,
         group: CodeGroup | LicensedPrice,
+        units: CodeGroup | None = None,
     ) -> None:
         """Add a license proof to a checkout, unless it already got one for another nonce.
 
@@ -195,6 +247,8 @@ class ProofIssuer:
             and not group.code.program_options.get(SHARE)
         ):
             return
+        if units is not None:
+            granted.ttl = _limit_ttl(granted.ttl, units.code.max_ttl)
         ttl_s = granted.ttl = _limit_ttl(granted.ttl, group.code.max_ttl)
         if granted.heartbeat > ttl_s / 3:
             granted.heartbeat = ttl_s / 3
@@ -207,8 +261,12 @@ class ProofIssuer:
             round(ttl_s * 1000),
             group.code_signature,
         )
+        units_code = None
+        if units is not None and granted.paid and self._shows_units(nonce):
+            units_code = units.code.code
+            seats = add_payment(seats, units.code_signature, granted.paid.count)
         proof = granted.proof = self._signer.sign_proof(nonce, (seats,))
-        proof.code = group.code.code
+        proof.code, proof.units_code = group.code.code, units_code
 
     def _is_named_by_vendor(
         self, request: CheckoutRequest | CheckoutsRequest, granted: Authorization
@@ -333,26 +391,30 @@ class ProofIssuer:
                 continue
             wanted = CodeFilter(fields.needs or None, (), vendors)
             is_new = row.status == "converted"
-            group = self._find_proving_code(row.id, wanted, fields, may_succeed=not is_new)
+            group = self._find_seat_code(row.id, wanted, fields)
             if group is None and checkout is not None:
                 self._propose_claim_if_room(checkout, nonce)
-            max_ttl = (
-                group.code.max_ttl
-                if group
-                else parse_terms(self._codes.terms_of(row.id, fields)).max_ttl
-            )
-            row.ttl = _limit_ttl(row.ttl, max_ttl)
-            if is_forwarded or (is_new and group is None and fields.product is not None):
+            terms = group.terms if group else parse_terms(self._codes.terms_of(row.id, fields))
+            row.ttl = _limit_ttl(row.ttl, terms.max_ttl)
+            shown: CodeGroup | LicensedPrice | None = group
+            if fields.product is not None:
+                price = self._find_price(row.id, wanted, fields, may_succeed=not is_new)
+                row.ttl = _limit_ttl(row.ttl, price.code.max_ttl if price else None)
+                row.ttl = self._limit_ttl_by_group(row.ttl, fields)
+                shown = price if group else None
+            if is_forwarded or (is_new and shown is None and fields.product is not None):
                 continue
-            code_signature = ""
-            if group is not None and version >= 3:
-                row.license_code = codes.setdefault(group.code.code, len(codes))
-                code_signature = group.code_signature
+            signature = ""
+            if shown is not None and version >= 3:
+                row.license_code = codes.setdefault(shown.code.code, len(codes))
+                signature = shown.code_signature
             before = self._grants.token_issuer.verify(token) if row.status == "converted" else None
             asked, ttl_ms = before.id if before is not None else row.id, round(row.ttl * 1000)
-            proved.append(
-                ProvedSeats(asked, row.status, row.id, *fields.requested, ttl_ms, code_signature)
-            )
+            seats = ProvedSeats(asked, row.status, row.id, *fields.requested, ttl_ms, signature)
+            if fields.product is not None and shown and group and self._shows_units(nonce):
+                row.units_license_code = codes.setdefault(group.code.code, len(codes))
+                seats = add_payment(seats, group.code_signature, 0)
+            proved.append(seats)
         # A response that renews nothing, such as the first one of a failover, has nothing to prove.
         # Clients of the earlier formats were promised a signature on every response.
         if proved or (version < 3 and not is_forwarded):

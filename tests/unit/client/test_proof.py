@@ -17,7 +17,7 @@ from licraft.client import InvalidRequest
 from licraft.client.proof import LicenseProofVerifier
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import VendorPrivateKey, generate, public_text, write_keys
-from licraft.schema.checkouts import Authorization, HeartbeatAnswer, HeartbeatResult
+from licraft.schema.checkouts import Authorization, FeatureCount, HeartbeatAnswer, HeartbeatResult
 from licraft.schema.license_proofs import Proof, proof_text
 from licraft.schema.servers import ServerList
 from licraft.server.consensus.pool_key import PoolKey
@@ -266,3 +266,37 @@ def test_keys_of_pools_are_base64url_of_32_bytes():
     assert len(POOL.public) == 43
     assert PoolKey("5e" * 32).public == POOL.public
     assert PoolKey("5f" * 32).public != POOL.public
+
+
+def grant_product(price, units):
+    bound = {"pool_key": POOL.public}
+    code = make_code(VENDOR, feature="cad", paid_with="units", price=5, **bound, **price)
+    units = {"feature": "units", "count": 10, **bound, **units}
+    units_code = make_code(units.pop("key", VENDOR), **units)
+    rows = [("R1", "cad", 2, 60.0)], [("", "granted")], [code], [(units_code, 10)]
+    signature = POOL.sign(proof_text("n", "alpha", POOL.public, *rows))
+    granted = Server().grant("n")
+    granted.proof = Proof(POOL.public, "alpha", signature, code, units_code=units_code)
+    granted.paid = FeatureCount("units", 10)
+    return granted
+
+
+@pytest.mark.parametrize(
+    "units",
+    [{"key": generate()}, {"feature": "coins"}, {"pool_key": None}, {"expires": date(2020, 1, 1)}],
+)
+def test_product_needs_units_that_the_vendor_licensed_to_the_pool(units):
+    verifier = LicenseProofVerifier(public_text(VENDOR.public))
+    assert "for the units that were paid" in verifier.verify_checkout("n", grant_product({}, units))
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_product_has_the_stricter_limits_of_its_two_codes(order):
+    early = {"expires": TODAY, "grace_days": 30, "max_ttl": 40}
+    late = {"expires": TODAY + timedelta(days=10), "grace_days": 0, "max_ttl": 30}
+    verifier = LicenseProofVerifier(public_text(VENDOR.public))
+    granted = grant_product(*[early, late][::order])
+    assert verifier.verify_checkout("n", granted) is None
+    assert (granted.ttl, granted.expires) == (30, str(TODAY))
+    terms = verifier.terms_of(granted)
+    assert [terms.is_grace_over(TODAY + timedelta(days=n)) for n in (11, 12)] == [False, True]

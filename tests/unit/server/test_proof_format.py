@@ -32,10 +32,11 @@ def test_libsodium_signs_the_same_bytes_as_openssl(secret, message):
         (1, '"b","cad",2,1500'),
         (2, '"a","renewed","b","cad",2,1500'),
         (3, '"a","renewed","b","cad",2,1500,"SIG"'),
+        (4, '"a","renewed","b","cad",2,1500,"SIG","UNITS",25'),
     ],
 )
 def test_each_version_of_the_message_is_as_documented(version, row):
-    newer = ([("a", "renewed")], ["LIC1.PAYLOAD.SIG"])[: version - 1]
+    newer = ([("a", "renewed")], ["LIC1.PAYLOAD.SIG"], [("LIC1.PAYLOAD.UNITS", 25)])[: version - 1]
     text = proof_text("n", "alpha", "key", [("b", "cad", 2, 1.5)], *newer)
     assert text.decode() == f'["licraft proof {version}","n","alpha","key",[[{row}]]]'
 
@@ -48,7 +49,8 @@ def test_each_version_of_the_message_is_as_documented(version, row):
         ("v.random.a", 1, ()),
         ("2.random.a", 2, ("a",)),
         ("3.random.a,b", 3, ("a", "b")),
-        ("20.random.a.later", 3, ("a",)),
+        ("4.random.a", 4, ("a",)),
+        ("20.random.a.later", 4, ("a",)),
     ],
 )
 def test_a_nonce_names_a_version_and_vendor_keys(nonce, version, vendors):
