@@ -289,6 +289,7 @@ def _call_changes(before: str, now: str) -> Iterator[str]:
 
 def _parsed(arguments: str) -> dict[str, tuple[str, str | None]]:
     """Name -> how it can be given (place, name, either, *, **) and its default."""
+    arguments = arguments.replace("<lambda>", "_lambda")  # The name of an anonymous function.
     (function,) = ast.parse(f"def f{arguments}: ...").body
     assert isinstance(function, ast.FunctionDef)
     given = function.args
