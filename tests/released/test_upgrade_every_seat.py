@@ -1,0 +1,124 @@
+"""A pool of 5a956fb1 is upgraded while it holds every kind of seat, and more than was sold."""
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+
+import pytest
+from support import site_processes
+from support.processes import ServerPool, wait_for
+
+from licraft.client import Client
+from licraft.core.state_version import LATEST_STATE_VERSION
+from released import holdings, license_models
+from released.test_upgrade import PATIENCE_S
+from released.test_upgrade import python as python
+
+pytestmark = [pytest.mark.gate, pytest.mark.parametrize("python", ["5a956fb1"], indirect=True)]
+
+LASTING = ("/v1/offline", "/v1/bookings", "/v1/features/draw/named-users", "/v1/sites")
+
+
+def run_released_pool(python, directory, servers):
+    with closing(ServerPool(directory, servers, lease_s=3.0, ttl_s=120.0)) as pool:
+        pool.start(run=lambda config: [*python, "-m", "licraft", "run", "--config", str(config)])
+        yield pool
+        print(pool.logs())
+
+
+@pytest.fixture
+def pool(python, tmp_path):
+    yield from run_released_pool(python, tmp_path / "parent", 3)
+
+
+@pytest.fixture
+def site(python, tmp_path):
+    yield from run_released_pool(python, tmp_path / "site", 1)
+
+
+def post(pool, server, path, body):
+    return pool.ask(server, "POST", path, body).body
+
+
+def renew_all(pool, server, seats):
+    for seat in seats:
+        renew = partial(holdings.renew, partial(post, pool, server), seat)
+        wait_for(renew, PATIENCE_S, f"{server} renews {seat['name']}")
+
+
+def list_held(pool, server):
+    """Return the pool's lists. Checkouts are only counted, because a lingering one changes IDs."""
+    listed = license_models.list_held(lambda path: pool.get(server, path).body, LASTING)
+    return listed, sorted((each["feature"], each["count"]) for each in pool.holders(server))
+
+
+def state_version(pool):
+    return ord(pool.get("alpha", "/v1/saved")["state"][0])
+
+
+def check_retry_counts_once(pool, server):
+    request = holdings.build_request("eve", feature="cad", wait=10)
+    token = post(pool, server, "/v1/authorizations", request)["token"]
+    for other in pool.names:
+        assert post(pool, other, "/v1/authorizations", request | {"retry": True})["token"] == token
+    pool.checkin(server, token)
+
+
+def check_only_what_was_sold_is_free(pool):
+    sold = {"solve": 2, "field": 1, "mesh": 3, "units": 100}
+    for feature, count in sold.items():
+        answer = pool.checkout("beta", feature, count, wait=20)
+        assert answer.status == 201, answer
+        assert pool.checkout("gamma", feature).status in (403, 409), feature
+        pool.checkin("beta", answer["token"])
+
+
+@pytest.mark.parametrize("fails_over", [False, True], ids=["seats stay", "seats fail over"])
+def test_no_seat_is_lost_and_no_server_stops(pool, site, fails_over):
+    pool.wait_ready()
+    site.wait_ready()
+    held, at_site = holdings.Holdings(pool), holdings.Holdings(site, pool)
+    held.hold_every_kind()
+    held.hold_excess()
+    site_processes.join(site, site_processes.add_site(pool, "north", cap=3))
+    at_site.check_out("fay", "cad", proved=True)
+    before = list_held(pool, "alpha")
+
+    with ThreadPoolExecutor() as threads, Client([*pool.urls.values()], pool.client) as client:
+        waiting = threads.submit(client.checkout, "single", wait=600)
+        wait_for(lambda: client.queue("single").waiting, PATIENCE_S, "a request waits")
+        for upgraded, other in (("gamma", "alpha"), ("beta", "gamma"), ("alpha", "beta")):
+            assert state_version(pool) == 4
+            pool.stop(upgraded)
+            if fails_over:
+                renew_all(pool, other, held.seats)
+            pool.start(upgraded)
+            pool.wait_ready()
+            for name in pool.names:
+                renew_all(pool, name, held.seats)
+                holdings.check_new_requests(partial(post, pool, name))
+                check_retry_counts_once(pool, name)
+            renew_all(site, "alpha", at_site.seats)
+            wait_for(lambda: list_held(pool, "alpha") == before, PATIENCE_S, f"still {before}")
+            assert site_processes.leased(pool) >= 3, "offline, booked, and at the site"
+            assert not waiting.done()
+        assert state_version(pool) == LATEST_STATE_VERSION
+
+        for _ in range(2):  # These need a larger lease from the upgraded parent.
+            at_site.check_out("gus", "cad", proved=True)
+        site.stop("alpha")
+        site.start()
+        site.wait_ready()
+        renew_all(site, "alpha", at_site.seats)
+        assert site.get("alpha", "/v1/parent")["state"] == "connected"
+
+        pool.checkin("alpha", *(seat["token"] for seat in held.seats))
+        assert waiting.result(PATIENCE_S).valid
+    for id, key in held.offline.items():
+        assert pool.ask("gamma", "POST", f"/v1/offline/{id}/return", {"key": key}).status < 300
+    assert pool.ask("gamma", "DELETE", "/v1/bookings/cheap").status < 300
+    check_only_what_was_sold_is_free(pool)
+    assert pool.unbalanced() == []
+    for each in (pool, site):
+        assert all(map(each.running, each.names))
+        assert not any("Traceback" in log.read_text() for log in each.directory.glob("*.log"))
