@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 from enum import IntEnum, auto
+from itertools import accumulate
 from typing import NamedTuple
 
 from licraft.core.allocation_table import FeatureSeats
@@ -217,17 +218,19 @@ def _reservation_quota(
     others: QuotaState, in_service: int, claim: TakeRight, state_version: int
 ) -> Quota:
     """A group can always use its own reservation, and competes for the unreserved seats."""
-    unreserved, beyond, own_idle, key = in_service, 0, 0, ""
+    unreserved, beyond, own_idle, key = in_service, 0, list[int](), ""
     for key, seats in claim.reserved:
         reserved, used = min(seats, unreserved), others.counts.get(key, 0)
         unreserved -= reserved
         beyond += max(0, used - reserved)
         if key in claim.keys:
-            own_idle = reserved - used
+            own_idle.append(reserved - used)
     if beyond <= unreserved:
-        room = max(0, own_idle) + unreserved - beyond
+        # A claim normally has one reservation. With several, it counts against each of them.
+        totals = enumerate(accumulate(sorted(max(0, idle) for idle in own_idle)), 1)
+        room = min(((unreserved - beyond + idle) // n for n, idle in totals), default=claim.count)
     else:
-        room = own_idle if state_version >= 3 else -1
+        room = min(own_idle, default=claim.count) if state_version >= 3 else -1
     return Quota(QuotaKind.RESERVED, key, in_service, others.counts.get(key, 0), room, claim.count)
 
 
