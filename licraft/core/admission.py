@@ -20,7 +20,13 @@ from typing import NamedTuple
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.commands import TakeRight
 from licraft.core.leveling import MAX_GROUP_MEMBERS, seats_left_in_table
-from licraft.core.license_terms import count_choosable_seats, drop_seats, free_seats_within_limits
+from licraft.core.license_terms import (
+    SeatsByTerms,
+    count_choosable_seats,
+    drop_seats,
+    free_seats_within_limits,
+    parse_terms,
+)
 from licraft.core.pool_held_seats import HoldPurpose, PoolHeldSeats, count_idle_held_seats
 from licraft.core.prices import ProductDemand
 from licraft.core.product_version import count_too_old_versions
@@ -116,16 +122,39 @@ def iter_quotas(
         proved = others.proofs.get(claim.feature, 0)
         yield make_quota(QuotaKind.PROOFS, "", claim.proofs, proved, claim.count)
     if claim.terms is not None:
-        free = list_free_terms(others, claim)
+        free = list_free_terms(state, others, seats, claim)
         room = count_choosable_seats(free, proved=claim.proofs is not None)
         # The claim lists only the terms that have a free seat, so `most` is their sum.
         yield Quota(QuotaKind.TERMS, "", sum(count for _, count in free), 0, room, claim.count)
 
 
-def list_free_terms(others: QuotaState, claim: TakeRight) -> list[tuple[str, int]]:
+def list_free_terms(
+    state: PoolState, others: QuotaState, seats: FeatureSeats, claim: TakeRight
+) -> list[tuple[str, int]]:
     """Return the free seats under each of the license terms that a claim may get."""
     proved = None if claim.proofs is None else others.proved_terms.get(claim.feature, {})
-    return free_seats_within_limits(claim.terms or (), others.terms.get(claim.feature, {}), proved)
+    free = free_seats_within_limits(claim.terms or (), others.terms.get(claim.feature, {}), proved)
+    if proved is None or len(seats.versions) < 2 or state.version < SINCE:
+        return free
+    # A proof is good for its code's version, whose seats programs without a proof may be using.
+    found, taken = [], 0
+    for key, count in free:
+        shown = replace(claim, version=parse_terms(key).version, newer=())
+        quotas = _iter_version_quotas(others, seats, shown, state.version)
+        room = min((each.room for each in quotas if each.most), default=claim.count)
+        usable = count if room >= claim.count else max(0, min(count, room - taken))
+        taken += usable if room < claim.count else 0
+        found.append((key, usable))
+    return found
+
+
+def find_proved_version(state: PoolState, feature: str, terms: SeatsByTerms) -> str | None:
+    """Return the version that a proof under `terms` is counted at, unless it is the oldest."""
+    version, versions = parse_terms(terms[0][0]).version, state.table.features[feature].versions
+    is_newer = state.version >= SINCE and 0 < count_too_old_versions(versions, version) < len(
+        versions
+    )
+    return version if is_newer else None
 
 
 # The replaced claim

@@ -108,6 +108,7 @@ def _copy_without_job_step_seats(kept: PoolHeldSeats, state_version: int) -> Poo
         kept.since_s,
         kept.vendor if state_version >= 5 else "",
         kept.product,
+        kept.no_write_off,
     )
 
 

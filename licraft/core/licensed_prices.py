@@ -46,7 +46,11 @@ def merge_price_codes(codes: Iterable[LicenseCode]) -> tuple[LicensedPrice, ...]
         if (known := found.get(key)) is not None:
             cap = price.cap and known.price.cap and price.cap + known.price.cap
             price = replace(price, cap=cap, order=min(price.order, known.price.order))
-            code = max(code, known.code, key=lambda each: each.expires or date.max)
+            code = replace(  # The caps add up, so the strictest limits apply to all seats.
+                max(code, known.code, key=lambda each: each.expires or date.max),
+                max_ttl=min(filter(None, (code.max_ttl, known.code.max_ttl)), default=None),
+                no_write_off=code.no_write_off or known.code.no_write_off,
+            )
         found[key] = LicensedPrice(key, price, code, code.program_options)
     return tuple(
         sorted(

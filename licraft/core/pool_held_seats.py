@@ -71,6 +71,8 @@ class HoldLimits:
     """If the seats have a proof: its signer's codes (see `hold_periods.short_signature`)."""
     place: PlaceRequest | None = None
     """The named place that is taken together with the seats."""
+    no_write_off: bool = False
+    """Whether the license code in the ticket forbids writing the seats off."""
 
 
 @dataclass(slots=True)
@@ -101,6 +103,8 @@ class PoolHeldSeats:
     vendor: str = field(default="", metadata=added_in_version(4))
     """The fingerprint of the vendor key whose license code first proved the offline seats."""
     product: Product | None = field(default=None, metadata=added_in_version(4))
+    no_write_off: bool = field(default=False, metadata=added_in_version(5))
+    """Whether the license code in any of its tickets forbids writing it off."""
 
     @property
     def requested_feature(self) -> str:

@@ -8,7 +8,9 @@ import pytest
 from support.proved_seats import CUSTOMER, DAY_S, Site
 from support.scenario_helpers import heartbeat_and_confirm
 
+from licraft.core.commands import EndKept
 from licraft.core.invariants import check_invariants
+from licraft.core.pool_held_seats import HoldEndReason
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
@@ -185,6 +187,15 @@ async def test_denied_offline_requests_take_no_named_place():
         assert sum(map(is_granted, seats)) == len(office.state.named_users["cad"].users) == 1
 
 
+async def test_a_price_code_can_forbid_write_offs():
+    async with open_office() as office:
+        await office.install(office.code(4), office.price(1, no_write_off=True))
+        seat = await office.go_offline("ann", "flow")
+        await office.install(office.code(4), office.price(1))
+        write_off = EndKept(seat.id, "cad", HoldEndReason.WRITTEN_OFF)
+        assert (await office.next_server().proposer.submit(write_off)).code == "not_licensed"
+
+
 # Bookings and their steps
 
 
@@ -311,6 +322,18 @@ async def test_the_customers_own_places_give_no_proof():
         assert is_granted(await office.ask("ann"))
         assert (await office.ask("bob", proof=True)).proof
         assert not is_granted(await office.ask("ann", proof=True))
+
+
+# Proofs
+
+
+@pytest.mark.parametrize("order", [1, -1])
+async def test_a_proof_and_a_newer_version_do_not_get_the_same_seat(order):
+    async with open_office() as office:
+        await office.install(office.code(1, version="2"), office.code(4, CUSTOMER, version="1"))
+        first, second = [{"proof": True}, {"version": "2"}][::order]
+        assert is_granted(await office.ask("ann", **first))
+        assert (await office.ask("bob", **second)).code == "no_seats"
 
 
 # Replacing a claim

@@ -29,15 +29,19 @@ def claim_for_step(state: PoolState, claim: TakeRight, step: JobStepSeats) -> Co
     if (outcome := judge_claim(state, claim, admission.find_shortage(state, claim))) is not DONE:
         return outcome
     booked, is_proved = rights.held.get(part, _NO_CLAIM), claim.proofs is not None
-    free = admission.list_free_terms(admission.count_others(state, claim), claim)
+    seats = state.table.features[claim.feature]
+    free = admission.list_free_terms(state, admission.count_others(state, claim), seats, claim)
     terms = choose_terms(free, claim.count, proved=is_proved)
     if terms and booked.terms:
         step.has_booked_terms = True
         _set_terms(state, part, remove_seats(booked.terms, terms))
     version, demand = claim.version, claim.product
+    if is_proved and terms:
+        version = admission.find_proved_version(state, claim.feature, terms)
     if version is not None and booked.version is not None:
-        versions = state.table.features[claim.feature].versions
-        has, needs = (count_too_old_versions(versions, each) for each in (booked.version, version))
+        has, needs = (
+            count_too_old_versions(seats.versions, each) for each in (booked.version, version)
+        )
         version = None if has >= needs else version
     product = state.kept[part].product
     if demand and product and product.terms not in demand.other_terms:

@@ -120,7 +120,10 @@ def _admit_period(
     if not isinstance(until_s, int):
         return refused_outcome(DenialCode.LIMIT_REACHED, until_s.used)
     outcome = take_places(state, TakePlaces((limits.place,) if limits.place else ()), events)
-    return until_s if outcome is DONE else outcome
+    if outcome is not DONE:
+        return outcome
+    kept.no_write_off |= limits.no_write_off
+    return until_s
 
 
 @rule_for(EndKept)
@@ -150,7 +153,8 @@ def end_offline_checkout(state: PoolState, command: EndKept, events: list[Event]
 def _forbids_write_off(state: PoolState, id: str) -> bool:
     """Return whether offline seats have a proof from a license code that forbids write-offs."""
     claim = state.rights.held.get(id)
-    return claim is not None and any(parse_terms(key).no_write_off for key, _ in claim.proved_terms)
+    terms = claim.proved_terms if claim else ()
+    return state.kept[id].no_write_off or any(parse_terms(key).no_write_off for key, _ in terms)
 
 
 # Helpers shared with the booking rules

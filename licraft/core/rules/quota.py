@@ -9,7 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from licraft.core.admission import Quota, QuotaKind, count_booked_terms, find_shortage
+from licraft.core.admission import (
+    Quota,
+    QuotaKind,
+    count_booked_terms,
+    find_proved_version,
+    find_shortage,
+    list_free_terms,
+)
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.command_outcomes import (
     DONE,
@@ -175,12 +182,16 @@ def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim)
     is_booked = is_step_checkout(id) and not (known and known.terms)
     is_proved = new.proved or bool(known and known.proved_terms)
     rights.remove_claim(id)
-    free = free_seats_within_limits(
-        command.terms or (),
-        None if is_booked else rights.terms.get(feature, {}),
-        rights.proved_terms.get(feature, {}) if is_proved else None,
-    )
-    terms = choose_terms(free, known.count if known else new.count, proved=is_proved)
+    count = known.count if known else new.count
+    if is_booked:
+        proved = rights.proved_terms.get(feature, {}) if is_proved else None
+        free = free_seats_within_limits(command.terms or (), None, proved)
+    else:
+        whole = replace(command, count=count, proofs=0 if is_proved else None) if known else command
+        free = list_free_terms(state, rights, state.table.features[feature], whole)
+    terms = choose_terms(free, count, proved=is_proved)
+    if is_proved and terms and (version := find_proved_version(state, feature, terms)) is not None:
+        new, known = replace(new, version=version), known and replace(known, version=None)
     if known is not None:
         rights.add_claim(id, replace(known, terms=(), proved_terms=()) if terms else known)
     if not terms:

@@ -221,7 +221,7 @@ class OfflineCheckoutHandler:
         if product is not None and (group or not count):
             group = self._pricing.find_proving_price(feature, count, product, (), is_held=True)
         vendor = vendor_of(group.code, self._licenses.vendor_keys) if group is not None else ""
-        checked = self._add_license_limits(limits, id, new, wanted, vendor)
+        checked = self._add_license_limits(limits, id, new, wanted, group)
         if isinstance(checked, Problem):
             self._grants.checkin(id)
             return checked.status, checked
@@ -385,8 +385,7 @@ class OfflineCheckoutHandler:
             detail = f"{name}: its vendor's license codes have no seat for this checkout now"
             return Problem(403, DenialCode.NOT_LICENSED, detail)
         proving = self._find_proving_code(id, kept)
-        vendor = vendor_of(proving.code, self._licenses.vendor_keys) if proving else ""
-        checked = self._add_license_limits(limits, id, kept, wanted, vendor)
+        checked = self._add_license_limits(limits, id, kept, wanted, proving)
         if isinstance(checked, Problem):
             return checked
         until_s = self._latest_end_s(id, kept, request.seconds, longest_s)
@@ -557,20 +556,30 @@ class OfflineCheckoutHandler:
         return HoldLimits(min(rule.seats, max(0, total - rule.kept)), counts_product, policy)
 
     def _add_license_limits(
-        self, limits: HoldLimits, id: str, kept: PoolHeldSeats, wanted: CodeFilter, vendor: str
+        self,
+        limits: HoldLimits,
+        id: str,
+        kept: PoolHeldSeats,
+        wanted: CodeFilter,
+        proving: CodeGroup | LicensedPrice | None,
     ) -> HoldLimits | Problem:
-        """Add the holder's named place, and the codes of the `vendor` whose proof it has."""
+        """Add the holder's named place, and what follows from the code `proving` in its ticket."""
         state, keys = self._state, self._licenses.vendor_keys
+        vendor = vendor_of(proving.code, keys) if proving else ""
         wanted = structs.replace(wanted, vendors=(vendor,) if vendor else None)
         selection = self._codes.select(kept.feature, wanted)
         place = find_place(state, kept.feature, kept.client.user, selection, id)
         if isinstance(place, Problem):
             return place
+        if proving is None:
+            return replace(limits, place=place)
         codes = (
             c for c in state.license.codes if c.feature in (kept.feature, kept.requested_feature)
         )
         signed = (short_signature(code) for code in codes if vendor_of(code, keys) == vendor)
-        return replace(limits, signed=tuple(signed) if vendor else None, place=place)
+        return replace(
+            limits, signed=tuple(signed), place=place, no_write_off=proving.code.no_write_off
+        )
 
     def _describe_policy_rule(self, rule: PolicyRule | None) -> str:
         if rule is None:
