@@ -50,6 +50,7 @@ from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
 from licraft.server.checkout.offline import OfflineCheckoutHandler
+from licraft.server.checkout.place_backfill import PlaceBackfill
 from licraft.server.checkout.policy_evaluator import POLICY_RPC, PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.quota_claimer import QuotaClaimer
@@ -173,6 +174,7 @@ class ClientComponents:
         self.job_steps = job_steps = JobStepManager(context, grants, responses, quotas)
         # The seats of a finished job step return to its booking.
         grants.return_to_booking = job_steps.return_to_booking
+        self.place_backfill = PlaceBackfill(context, grants.ledger, codes)
         # A checkout that a share covers needs its own quota claim before it moves.
         grants.before_handover = quotas.claim_before_handover
         moves.may_move = quotas.can_compute_claims

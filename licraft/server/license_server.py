@@ -319,6 +319,7 @@ class LicenseServer:
         self.seats.borrower.tick()
         if self.lease.may_return_seats():
             self.clients.quotas.tick()
+            self.clients.place_backfill.tick()
             self.clients.proofs.recount_if_license_changed()
         self.clients.seat_modes.tick(drains=self.lease.draining)
         self.clients.job_steps.tick()

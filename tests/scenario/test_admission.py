@@ -8,6 +8,7 @@ import pytest
 from support.proved_seats import CUSTOMER, DAY_S, Site
 from support.scenario_helpers import heartbeat_and_confirm
 
+from licraft.core import state_version
 from licraft.core.commands import EndKept
 from licraft.core.invariants import check_invariants
 from licraft.core.pool_held_seats import HoldEndReason
@@ -314,6 +315,23 @@ async def test_users_keep_their_places_as_far_as_the_codes_allow():
         assert [(await office.ask(user)).options for user in USERS] == [BASIC] * 3 + [PRO]
         await office.install(office.named(1, options=BASIC), office.named(1, options=PRO))
         assert [is_granted(await office.ask(user)) for user in USERS] == [True, False, False, True]
+
+
+@pytest.mark.parametrize("hold", [Office.ask, Office.go_offline])
+async def test_a_holder_keeps_its_kind_of_place_through_an_upgrade(hold, monkeypatch):
+    monkeypatch.setattr(state_version, "LATEST_STATE_VERSION", 4)
+    async with open_office() as office:
+        await office.install(office.named(3, options=BASIC), office.named(1, options=PRO))
+        await office.leave(await office.ask("bob"))
+        assert is_granted(await hold(office, "ann", options=ASK_PRO))
+        monkeypatch.undo()
+        for name in list(office.pool.running):
+            office.pool.crash(name)
+            office.pool.start(name)
+            await office.pool.advance(5.0)
+        assert office.state.version >= 5
+        assert not is_granted(await office.ask("bob", options=ASK_PRO))
+        assert is_granted(await office.ask("ann", options=ASK_PRO))
 
 
 async def test_the_customers_own_places_give_no_proof():
