@@ -399,7 +399,8 @@ class LeaderDuties:
         if giver == self._context.name:
             # Lend at one level at a time: the first level's seats stay set aside until it is
             # committed. While too many seats are in service, that would have no effect.
-            if borrow.id not in self._in_flight and not seats.excess_seats:
+            must_wait = seats.excess_seats or self._lender.is_undecided(seats, borrow)
+            if borrow.id not in self._in_flight and not must_wait:
                 self._in_flight.add(borrow.id)
                 future = self._lender.lend(seats, borrow, level, leader=True)
                 future.add_done_callback(partial(self._on_local_lend_done, borrow.id))

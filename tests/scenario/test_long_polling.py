@@ -55,7 +55,7 @@ class PollingClients:
             request.id == str(len(self.served))
             and request.timeouts.deadline_s > server.clock.now() + SLICE_S / 2
             for server in servers
-            for request in server.grants.queue("cad").waiters
+            for request in server.grants.queue("cad").ready
         )
 
     async def free(self, server: str, tokens: list[str]):

@@ -33,6 +33,7 @@ from licraft.server.checkout.product_quotas import describe_shortage, restate_fo
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
+from licraft.server.checkout.wait_evaluator import list_needed_seats
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
 from licraft.server.seats.grants import GrantManager
@@ -223,8 +224,8 @@ class CheckoutDryRun:
         return bisect_left(range(1, MAX_COUNT + 1), True, key=is_denied)
 
     async def _simulate_checkout(self, request: SeatRequest, client: ClientInfo) -> Check | Problem:
-        feature, count, state = request.feature, request.count, self._context.state
-        seats = state.table.features.get(feature)
+        """Simulate one way to serve a request: admission, reuse of a seat, quotas, free seats."""
+        seats = self._context.state.table.features.get(request.feature)
         if seats is None:
             return _denied_result(request, self._explain_missing_feature(request))
         way = self._admission.admit(request, client_fields(client))
@@ -234,71 +235,102 @@ class CheckoutDryRun:
         if not way.needs_seats:
             return self._simulate_seat_reuse(request, way, seats)
         waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
-        demand, refusal = way.demand, None
-        is_blocked = await self._is_blocked_by_quota(waiter, request, way)
-        if demand is not None and is_blocked:
-            refusal = self._rights.predict_denial(request, demand, way.checkout)
+        is_blocked, refusal = await self._is_blocked_by_quota(waiter, request, way), None
+        if way.demand is not None and is_blocked:
+            refusal = self._rights.predict_denial(request, way.demand, way.checkout)
         if refusal is not None and refusal.code != DenialCode.NO_SEATS:
             return _denied_result(request, refusal)
-        others = await self._poll_peer_seats_until_stable(seats, count)
-        state = self._context.state
-        seats = state.table.features.get(feature, seats)
-        unused = self._max_grantable_seats(waiter, request, seats, others)
-        # Of an uncounted feature, report the most that a checkout can ask for.
-        unused = min(unused, max(count, MAX_COUNT)) if seats.is_unlimited else unused
-        if demand is not None:
-            unused = self._rights.max_claimable_seats(
-                request, demand, min(unused, count - 1) if is_blocked else unused
-            )
-        local, unused = unused, self._add_seats_in_other_pools(request, way, unused)
-        if self._would_borrow_seats(seats, count) and not self._can_commit_borrow():
+        check = await self._simulate_search(waiter, request, way, seats, is_blocked=is_blocked)
+        if isinstance(check, Problem) or check.granted:
+            return check
+        seats = self._context.state.table.features.get(request.feature, seats)
+        return await self._explain_shortage(waiter, request, seats, check, refusal)
+
+    async def _simulate_search(
+        self,
+        waiter: Waiter,
+        request: SeatRequest,
+        way: GrantPlan,
+        seats: FeatureSeats,
+        *,
+        is_blocked: bool,
+    ) -> Check | Problem:
+        """Count the seats that a request could get from this server, its peers and other pools."""
+        feature, count = request.feature, request.count
+        (needed,) = list_needed_seats([(request, way)])
+        others = await self._poll_peer_seats_until_stable(seats, needed.count)
+        seats = self._context.state.table.features.get(feature, seats)
+        if self._would_borrow_seats(seats, needed.count) and not self._can_commit_borrow():
             detail = (
                 f"{self._context.name} cannot reach a majority of the pool, so it cannot "
                 "borrow seats"
             )
             return self._answers.failover_error(DenialCode.NO_QUORUM, detail)
-        parts = [self._grants.lendable_seats(feature), *others.values()]
-        waiting, in_use = sum(p.waiting for p in parts), sum(p.in_use for p in parts)
-        in_use += seats.leveled
-        if count <= unused:
-            return Check(
-                feature,
-                count,
-                True,
-                unused,
-                waiting,
-                in_use=in_use,
-                in_service=seats.deployed,
-                uncounted=(seats.is_unlimited and unused >= MAX_COUNT) or UNSET,
-                elsewhere=(unused - local) or UNSET,
+        local = count - needed.count + self._max_grantable_seats(waiter, needed, seats, others)
+        if seats.is_unlimited:  # Report the most that a checkout can ask for.
+            local = min(local, max(count, MAX_COUNT))
+        if way.demand is not None:
+            local = self._rights.max_claimable_seats(
+                request, way.demand, min(local, count - 1) if is_blocked else local
             )
-        denied = refusal or self._answers.build_denial(
-            DenialCode.NO_SEATS, seats, count, in_use, waiting
+        unused = self._add_seats_in_other_pools(request, way, local)
+        servers = [self._grants.lendable_seats(feature), *others.values()]
+        return Check(
+            feature,
+            count,
+            count <= unused,
+            unused,
+            sum(each.waiting for each in servers),
+            in_use=seats.leveled + sum(each.in_use for each in servers),
+            in_service=seats.deployed,
+            uncounted=(seats.is_unlimited and unused >= MAX_COUNT) or UNSET,
+            elsewhere=(unused - local) or UNSET,
         )
-        held_back = await self._queue.list_blocked_request_keys(feature)
-        left, competing = seats.shown_in_service - in_use, max(0, waiting - len(held_back))
+
+    def _build_shortage_denial(
+        self, request: SeatRequest, seats: FeatureSeats, found: Check, competing: int
+    ) -> Problem:
+        """Build the denial for too few seats, and say where those that are not in use are."""
+        denied = self._answers.build_denial(
+            DenialCode.NO_SEATS, seats, request.count, found.in_use, found.waiting
+        )
+        if denied.cause == SEATS_MOVING:
+            return denied
+        left = seats.shown_in_service - found.in_use
         free = max(0, left - seats.commuters + seats.leveled)
-        is_explained = refusal is not None or denied.cause == SEATS_MOVING
-        if not is_explained and free < count and request.product is not None:
-            denied.detail = describe_shortage(request, seats, free, self._answers.site)
-            denied.summary = denied.detail
-        elif (
-            not is_explained
-            and left >= count
-            and (kept := self._explain_unavailable_seats(seats, left, competing))
+        if free < request.count and request.product is not None:
+            text = describe_shortage(request, seats, free, self._answers.site)
+            return replace(denied, detail=text, summary=text)
+        if left >= request.count and (
+            kept := self._explain_unavailable_seats(seats, left, competing)
         ):
-            denied = build_feature_denial(
+            return build_feature_denial(
                 409,
                 DenialCode.NO_SEATS,
-                feature,
+                seats.feature,
                 kept,
                 in_use=denied.in_use,
                 deployed=denied.deployed,
             )
+        return denied
+
+    async def _explain_shortage(
+        self,
+        waiter: Waiter,
+        request: SeatRequest,
+        seats: FeatureSeats,
+        found: Check,
+        refusal: Problem | None,
+    ) -> Check:
+        """Add the cause, the queue position and the holders to a search that `found` too few."""
+        feature = request.feature
+        held_back = await self._queue.list_blocked_request_keys(feature)
+        competing = max(0, found.waiting - len(held_back))
+        denied = refusal or self._build_shortage_denial(request, seats, found, competing)
         check = _denied_result(request, denied)
-        check.unused, check.waiting = unused, waiting
+        check.unused, check.waiting = found.unused, found.waiting
         if refusal is None:
-            check.in_use, check.in_service = in_use, seats.shown_in_service
+            check.in_use, check.in_service = found.in_use, seats.shown_in_service
         own_turn, _, _ = self._standings.queue_order(waiter, request)
         check.place = await self._queue.get_queue_position(feature, own_turn)
         check.ahead = max(0, check.place - 1 - bisect_left(held_back, own_turn))
@@ -374,6 +406,7 @@ class CheckoutDryRun:
                 places != (seats.free, seats.allocations)
                 or queue.is_searching_for_seats
                 or queue.set_aside
+                or queue.kept_seats
                 or any(other.moving for other in others.values())
             )
             elects = self._would_borrow_seats(seats, count) and not self._can_commit_borrow()
@@ -423,7 +456,8 @@ class CheckoutDryRun:
         """Return the most seats that this server could grant now, including by borrowing."""
         queue = self._grants.queue(seats.feature)
         own = self._grants.grantable_seats(queue)
-        if queue.ready:
+        order = self._standings.queue_order(waiter, request)
+        if queue.has_request_ahead(waiter.entry, order):
             return 0 if self._standings.is_short_of_seats(waiter, request) else own
         if seats.excess_seats:
             return 0
@@ -432,7 +466,10 @@ class CheckoutDryRun:
         state = self._context.state
         available = [name for name in state.reclaimable_servers() if name != self._context.name]
         lent = sum(map(seats.lendable_seats, available))
-        lent += sum(other.lendable for name, other in others.items() if name not in available)
+        for name, other in others.items():
+            if name not in available:
+                goes_first = (order[0], self._context.name) < (other.queue_key, name)
+                lent += other.lendable + (other.collected if goes_first else 0)
         return own + min(seats.free + lent, seats.borrowable_seats(self._context.name))
 
     def _would_borrow_seats(self, seats: FeatureSeats, count: int) -> bool:

@@ -53,6 +53,14 @@ _BATCH_SIZE = 500
 _DEADLOCK_CHECK_S = 3.0
 
 
+class OtherWay(msgspec.Struct, array_like=True, gc=False):
+    """A further way to serve a waiting request, in the same feature's queue."""
+
+    count: int
+    reason: str
+    product: Product | None
+
+
 class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     """A checkout request that is waiting for seats, in the form sent between servers.
 
@@ -72,6 +80,17 @@ class QueuedRequest(msgspec.Struct, array_like=True, gc=False):
     product: Product | None = None
     group: str = ""
     may_overtake: bool = False
+    other_ways: tuple[OtherWay, ...] = ()
+
+    def list_products(self) -> dict[str, QueuedRequest]:
+        """Return the request as it appears under each product that it would accept."""
+        found = {self.product.feature: self} if self.product else {}
+        for way in self.other_ways:
+            if way.product and way.product.feature not in found:
+                found[way.product.feature] = msgspec.structs.replace(
+                    self, count=way.count, reason=way.reason, product=way.product
+                )
+        return found
 
 
 _feature = attrgetter("feature")
@@ -82,7 +101,9 @@ def _encode_queued_requests(requests: list[QueuedRequest]) -> bytes:
     astuple = msgspec.structs.astuple
     return msgspec.msgpack.encode(
         [
-            each if each.product else astuple(each)[: -4 if each.reason == WaitReason.SEATS else -3]
+            each
+            if each.product or each.other_ways
+            else astuple(each)[: -5 if each.reason == WaitReason.SEATS else -4]
             for each in requests
         ]
     )
@@ -131,8 +152,8 @@ class _QueueSnapshot:
         found: dict[str, list[tuple[int, QueuedRequest]]] = {}
         for queue in self.queues.values():
             for place, row in enumerate(queue, 1):
-                if row.product is not None:
-                    found.setdefault(row.product.feature, []).append((place, row))
+                for product, shown in row.list_products().items():
+                    found.setdefault(product, []).append((place, shown))
         return found
 
     def find_deadlocks(self, state: PoolState) -> list[Deadlock]:
@@ -145,7 +166,8 @@ class _QueueSnapshot:
             for name in waiting
             if not any(id.startswith(LINGERING) for id in groups[name].members)
         }
-        # A request with alternatives (`ID`, `ID/1` and so on) may yet be served in another way.
+        # A request with alternatives may yet be served in another way. Earlier releases list them
+        # as `ID`, `ID/1` and so on.
         ways: dict[str, set[tuple[str, str]]] = {}
         for row in self._rows if held else ():
             ways.setdefault(row.who.partition("/")[0], set()).add((row.feature, row.group))
@@ -231,9 +253,9 @@ class PoolQueue:
         paid_with = self._products.list_counted_features(feature)
         if id:
             rows = [
-                (place, row)
+                (place, row.list_products().get(feature, row))
                 for place, row in listing.find_client_requests(id)
-                if feature in ("", row.feature, row.product and row.product.feature)
+                if feature in ("", row.feature, *row.list_products())
             ]
             total = len(rows)
         elif paid_with:
@@ -399,7 +421,7 @@ def _to_queued_request(waiter: Waiter, server: str, ahead_s: float) -> QueuedReq
     `ahead_s` is the wall clock time minus the monotonic clock time.
     """
     standing, began_s = waiter.condition, waiter.began_s + ahead_s
-    who, reason = waiter.client_key, waiter.wait_reason
+    who, reason = waiter.entry.client_key, waiter.wait_reason
     return QueuedRequest(
         standing.feature,
         waiter.queue_key,
@@ -412,12 +434,22 @@ def _to_queued_request(waiter: Waiter, server: str, ahead_s: float) -> QueuedReq
         standing.product,
         standing.level_group,
         standing.may_overtake,
+        _list_other_ways(waiter) if waiter.entry.has_alternatives else (),
+    )
+
+
+def _list_other_ways(waiter: Waiter) -> tuple[OtherWay, ...]:
+    return tuple(
+        OtherWay(way.count, way.wait_reason, way.condition.product)
+        for way in waiter.entry.ways
+        if way is not waiter and way.condition.feature == waiter.condition.feature
     )
 
 
 def _to_units_wanted(one: QueuedRequest, held: int) -> UnitsWanted:
     product = one.product.feature if one.product else ""
-    return UnitsWanted(one.client, product, one.count, one.may_overtake, one.group, held)
+    needed = min([one.count, *(way.count for way in one.other_ways)])
+    return UnitsWanted(one.client, product, needed, one.may_overtake, one.group, held)
 
 
 def _to_queued_view(one: QueuedRequest, place: int, ahead: int) -> QueuedView:

@@ -105,7 +105,7 @@ class SeatAcquirer:
             TablePublisher(context, modes.offers),
         )
         self._policy_generation = rules.cache_generation
-        self._running: dict[tuple[str, str], AcquireAttempt] = {}
+        self._running: dict[tuple[str, str], list[AcquireAttempt]] = {}
         """The attempts that a retry can withdraw, by checkout ID and client ID."""
 
     def tick(self) -> None:
@@ -179,52 +179,53 @@ class SeatAcquirer:
 
         A request that is about to be granted is not interrupted: this method waits for its grant.
         """
-        attempt = self._running.get((parts[0].id or "", client.id))
-        if attempt is None:
-            return 0.0
-        attempt.withdrawal = withdrawal = attempt.withdrawal or asyncio.Event()
-        self._waiting.wake(attempt.waiter)
-        await withdrawal.wait()
-        return self._context.now() - attempt.waiter.began_s
+        attempts = list(self._running.get((parts[0].id or "", client.id), ()))
+        withdrawals = []
+        for attempt in attempts:
+            attempt.withdrawal = attempt.withdrawal or asyncio.Event()
+            withdrawals.append(attempt.withdrawal)
+            self._waiting.wake(attempt.waiter)
+        for withdrawal in withdrawals:
+            await withdrawal.wait()
+        return max((self._context.now() - each.waiter.began_s for each in attempts), default=0.0)
 
     def _start_attempt(self, acquire_request: AcquireRequest) -> AcquireAttempt:
-        """Create the object that tracks a request's progress in acquiring seats.
-
-        A client that was already waiting, on any server, gets its earlier queue position back.
-        """
-        id, seats = acquire_request.parts[0].id, dict[str, int]()
-        id += f"/{acquire_request.rank}" if acquire_request.rank else ""
-        for part in acquire_request.parts:
-            seats[part.feature] = seats.get(part.feature, 0) + part.count
-        now = self._context.now()
-        waited = [
-            self._denials.record_wait(strip_generated_id(part.asked))
-            for part in acquire_request.parts
-            if part.asked.waited
-        ]
-        waiter = self._waiting.resume_held_position(
-            id, acquire_request.client, seats
-        ) or self._waiting.create_waiter(
-            id,
-            acquire_request.client,
-            acquire_request.reason,
-            max(waited, default=0.0),
-            acquire_request.since,
-        )
+        """Create the object that tracks a request's progress in acquiring seats."""
+        now, waiter = self._context.now(), self._find_queue_position(acquire_request)
+        if (race := acquire_request.race) is not None:
+            race.entry, waiter.entry.has_alternatives = waiter.entry, True
         attempt = AcquireAttempt(acquire_request, waiter, self._grants, now)
         if not acquire_request.is_failover:
-            self._running[waiter.id, acquire_request.client.id] = attempt
+            key = waiter.entry.id, acquire_request.client.id
+            self._running.setdefault(key, []).append(attempt)
         if self._demand.is_enabled:
             self._demand.attempts[attempt] = None
         return attempt
+
+    def _find_queue_position(self, request: AcquireRequest) -> Waiter:
+        """Return a request's waiter. A client that has waited on any server keeps its position."""
+        id, client = request.parts[0].id, request.client
+        entry = request.race.entry if request.race else None
+        seats, waited_s = dict[str, int](), 0.0
+        for part in request.parts:
+            seats[part.feature] = seats.get(part.feature, 0) + part.count
+            if part.asked.waited:
+                waited_s = max(waited_s, self._denials.record_wait(strip_generated_id(part.asked)))
+        if held := self._waiting.resume_held_position(id, request.rank, client, seats, entry):
+            return held
+        if entry is not None:
+            return Waiter(entry, request.rank)
+        return self._waiting.create_waiter(id, client, request.reason, waited_s, request.since)
 
     def _end_attempt(self, attempt: AcquireAttempt, result: Granted | Setback) -> None:
         """Take a request out of the queue, and let the next one proceed."""
         waiter, acquire_request = attempt.waiter, attempt.acquire_request
         self._demand.attempts.pop(attempt, None)
-        key = waiter.id, acquire_request.client.id
-        if self._running.get(key) is attempt:
-            del self._running[key]
+        if not acquire_request.is_failover:
+            key = waiter.entry.id, acquire_request.client.id
+            self._running[key].remove(attempt)
+            if not self._running[key]:
+                del self._running[key]
         if attempt.withdrawal is not None:
             attempt.withdrawal.set()
         if isinstance(result, Denied) and attempt.withdrawal is None:
@@ -427,7 +428,8 @@ class SeatAcquirer:
             or not (queue.ready and is_exhausted)
         ):
             return False
-        return queue.ready[0].order < self._waiting.sort_key_for(attempt.waiter, condition.priority)
+        order = self._waiting.sort_key_for(attempt.waiter, condition.priority)
+        return queue.has_request_ahead(attempt.waiter.entry, order)
 
     def _set_aside_all_seats(self, attempt: AcquireAttempt) -> None:
         """Hold unused seats of every requested feature, or of none, for a waiting request.

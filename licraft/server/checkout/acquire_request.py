@@ -19,7 +19,7 @@ from licraft.server.seats.feature_queue import SEARCH_TIMEOUT_S
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import SeatOffer
 from licraft.server.seats.token_fields import CheckoutTerm, TokenDetails
-from licraft.server.seats.waiters import WaitDeadlines, Waiter
+from licraft.server.seats.waiters import QueueEntry, WaitDeadlines, Waiter
 
 _AFTER_CAP_S = 1.0
 """A request that takes longer to get its units once its cap has room has waited for the units."""
@@ -38,6 +38,8 @@ class Race:
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while one of them commits, because they all have the same checkout ID."""
     is_decided: bool = False
+    entry: QueueEntry | None = None
+    """Their common position in the queue, once the first of them has started."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,7 +2,8 @@
 
 Each way is an ordinary `AcquireRequest`. They are first tried in order without waiting, so that a
 later one is taken only if the whole pool has no seats for the earlier ones. A request that may wait
-then stands in all their queues at once, and the first to get its seats wins.
+then gets one queue entry, under which all its ways wait. The first to get its seats wins, and if
+the same seats would do for several, `GrantManager.serve_queue` gives them to the best.
 """
 
 from __future__ import annotations
@@ -54,6 +55,9 @@ class AlternativeAcquirer:
         combinations = math.prod(map(len, choices))
         if combinations == 1:
             return await self._acquirer.acquire_all(replace(request, parts=[c[0] for c in choices]))
+        if not (request.since or request.parts[0].asked.waited):
+            # Trying the ways takes time, in which later requests must not get ahead.
+            request = replace(request, since=self._grants.state.index + 1)
         # A request that has waited before must not give up its queue positions.
         is_resumed = (
             request.wait_s and request.parts[0].asked.waited and combinations <= MAX_QUEUED_WAYS
@@ -142,6 +146,9 @@ class AlternativeAcquirer:
             race.is_decided = True
             for task in tasks:
                 task.cancel()
+            if race.entry is not None and len(denials) < len(tasks):
+                for way in list(race.entry.ways):  # A way that has timed out holds its position.
+                    self._grants.waiting.dequeue(way)
         found = [denied for _, denied in sorted(denials.items())]
         return _combine_denials(found, len(ways[0]))
 

@@ -20,7 +20,7 @@ from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector, filter_for_request
 from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.waiters import WaitDeadlines
+from licraft.server.seats.waiters import QueueEntry, WaitDeadlines
 from licraft.util.memoization import memoize_by
 
 _SEARCH_S = 2.5
@@ -89,7 +89,7 @@ class DemandPublisher:
 
     def _find_deadline_s(self, attempt: AcquireAttempt, search_s: float) -> float:
         """Return until when to hold a request, whose alternatives are tried one after another."""
-        now, key = self._context.now(), (attempt.waiter.id, attempt.waiter.client.id)
+        now, key = self._context.now(), (attempt.waiter.entry.id, attempt.waiter.client.id)
         while self._held_since and next(iter(self._held_since.values())) < now - _TOTAL_S - 1.0:
             del self._held_since[next(iter(self._held_since))]
         if not search_s:
@@ -167,6 +167,22 @@ class DemandPublisher:
 
     def _sum_up_demand(self, now: float) -> tuple[SeatDemand, ...]:
         state, rows = self._context.state, dict[tuple[str, tuple[str, ...]], SeatDemand]()
+        for (entry, feature, classes), counts in self._list_needs(now).items():
+            key = feature, classes
+            if state.uplink is None:
+                rows[key] = SeatDemand(feature)
+            elif (known := rows.get(key)) is not None:
+                rows[key] = replace(known, seats=known.seats + max(counts))
+            else:  # The request must not wait in the parent's queue if its cheapest way fits.
+                since_s = state.time_s - int(now - entry.began_s)
+                in_use = self._grants.ledger.in_use.get(feature, 0)
+                rows[key] = SeatDemand(*key, max(counts), min(counts), since_s, in_use)
+        return tuple(rows.values())[:_MAX_ROWS]
+
+    def _list_needs(self, now: float) -> dict[tuple[QueueEntry, str, tuple[str, ...]], list[int]]:
+        """Return the seats that each way needs, by request, feature and classes, in queue order."""
+        needs: dict[tuple[QueueEntry, str, tuple[str, ...]], list[int]] = {}
+        is_site = self._context.state.uplink is not None
         for attempt, held in sorted(self.attempts.items(), key=lambda each: each[0].waiter.order):
             waiter = attempt.waiter
             is_queued = waiter.wait_list is not None
@@ -176,17 +192,9 @@ class DemandPublisher:
                 continue
             feature = held.feature if held and not is_queued else waiter.condition.feature
             count = held.count if held and not is_queued else waiter.count
-            if state.uplink is None:
-                rows[feature, ()] = SeatDemand(feature)
-                continue
-            key = feature, self._list_fitting_classes(attempt, feature)
-            if (known := rows.get(key)) is not None:
-                rows[key] = replace(known, seats=known.seats + count)
-            else:
-                since_s = state.time_s - int(now - waiter.began_s)
-                in_use = self._grants.ledger.in_use.get(feature, 0)
-                rows[key] = SeatDemand(*key, count, count, since_s, in_use)
-        return tuple(rows.values())[:_MAX_ROWS]
+            classes = self._list_fitting_classes(attempt, feature) if is_site else ()
+            needs.setdefault((waiter.entry, feature, classes), []).append(count)
+        return needs
 
     def _list_fitting_classes(self, attempt: AcquireAttempt, feature: str) -> tuple[str, ...]:
         """Return the IDs of the classes of seats that would serve a request, best first."""

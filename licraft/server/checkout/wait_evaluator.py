@@ -201,7 +201,35 @@ class WaitEvaluator:
         # them.
         short = [request for request in needed if self.is_short_of_seats(waiter, request)] or needed
         request = next((r for r in short if r.feature == waiter.condition.feature), short[0])
-        return self._build_wait_condition(attempt, plans, request, checks[request.feature])
+        condition = self._build_wait_condition(attempt, plans, request, checks[request.feature])
+        if len(needed) == 1 or self._is_known_to_be_used_up(waiter, request):
+            return condition
+        other_parts = tuple(
+            WaitCondition(
+                part.feature,
+                part.count,
+                self._priority(part),
+                quotas=checks[part.feature].quotas if attempt.acquire_request.wait_s else (),
+                product=part.product,
+            )
+            for part in needed
+            if part is not request
+        )
+        return replace(condition, other_parts=other_parts)
+
+    def _is_known_to_be_used_up(self, waiter: Waiter, request: SeatRequest) -> bool:
+        """Return whether it takes no search to tell that the pool has too few seats for a part."""
+        feature, queue = request.feature, self._grants.queue(request.feature)
+        seats = self._context.state.table.features[feature]
+        at_most = seats.deployed - seats.commuters - self._grants.ledger.in_use.get(feature, 0)
+        if request.count > at_most:
+            return True
+        if queue.kept or not queue.has_request_ahead(
+            waiter.entry, self.queue_order(waiter, request)
+        ):
+            return False
+        first = queue.ready[0]
+        return first.count > self._grants.grantable_seats(queue) and not queue.is_seeking_for(first)
 
     def check_quotas(
         self, waiter: Waiter, request: SeatRequest, plan: GrantPlan
@@ -221,15 +249,15 @@ class WaitEvaluator:
     def is_short_of_seats(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether this server has too few seats, or owes them to an earlier request."""
         queue = self._grants.queue(request.feature)
-        if (
-            request.count > self._grants.grantable_seats(queue)
-            or self._context.now() < queue.paused_until_s
-        ):
+        if self._context.now() < queue.paused_until_s:
             return True
-        is_behind = bool(queue.ready) and queue.ready[0].order < self.queue_order(waiter, request)
-        return (
-            is_behind and queue.ready[0] is not waiter and not self._may_overtake_in_queue(request)
-        )
+        if not (queue.ready or queue.kept):
+            return request.count > self._grants.grantable_seats(queue)
+        order = self.queue_order(waiter, request)
+        if request.count > self._grants.grantable_seats_at(queue, order):
+            return True
+        is_behind = queue.has_request_ahead(waiter.entry, order)
+        return is_behind and not self._may_overtake_in_queue(request)
 
     def queue_order(self, waiter: Waiter, request: SeatRequest) -> QueueOrder:
         """Return the request's sort key in its feature's queue."""

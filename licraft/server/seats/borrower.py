@@ -96,13 +96,15 @@ class Borrower:
         if queue.overdue:
 
             def limit_s(waiter: Waiter) -> float:
-                is_sought = queue.is_searching_for_seats or waiter in queue.not_yet_borrowed_for
+                is_sought = queue.is_seeking_for(waiter)
                 return waiter.timeouts.search_s if is_sought else waiter.timeouts.deadline_s
 
             self._grants.waiting.deny_overdue(queue, limit_s)
         self._grants.serve_queue(queue)
         if queue.ready or queue.borrow:
             self.borrow_if_needed(queue, queue.borrow_reason)
+        if queue.searches:
+            self._grants.waiting.end_failed_searches(queue)
 
     def on_seats_borrowed(self, event: SeatsBorrowed) -> None:
         """Record seats that a server has just borrowed, before they are granted to clients."""
@@ -230,6 +232,7 @@ class Borrower:
             if borrow.for_requests:
                 queue.request_backoff_until_s = now + _SEARCH_PAUSE_S
             self._deny_after_failed_borrow(queue)
+            self._grants.waiting.end_failed_searches(queue)
         if queue.ready or queue.borrow:
             self.borrow_if_needed(queue, queue.borrow_reason)
 

@@ -10,7 +10,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from licraft.core.borrow_types import BorrowReason
-from licraft.server.seats.waiters import Waiter
+from licraft.server.seats.waiters import QueueEntry, QueueOrder, Waiter
 
 SEARCH_TIMEOUT_S = 4.0
 """How long to search the pool for seats for a request with no `wait`. Clients time out after 5
@@ -45,12 +45,12 @@ class FeatureQueue:
     """
 
     feature: str
-    waiters: dict[Waiter, None] = field(default_factory=dict)
-    """All waiting requests, whatever they are waiting for."""
+    waiters: dict[QueueEntry, list[Waiter]] = field(default_factory=dict)
+    """All waiting requests, whatever they are waiting for, each with its ways that wait here."""
     ready: list[Waiter] = field(default_factory=list)
     """The requests that are waiting only for seats, in the order in which they will be served."""
     wanted: int = 0
-    """The total number of seats that the ready requests need."""
+    """The total number of seats that the ready requests need, each in its largest way."""
     overtaking: list[Waiter] = field(default_factory=list)
     """The ready requests that may be served ahead of an earlier, larger request."""
     not_yet_borrowed_for: set[Waiter] = field(default_factory=set)
@@ -59,11 +59,14 @@ class FeatureQueue:
     """The requests whose deadline has passed."""
     paused_until_s: float = float("-inf")
     """No request is served before this time (see `WaitQueue.reevaluate_all`)."""
-    pinned_by: Waiter | None = None
-    pinned_until_s: float = float("-inf")
-    """Until this time, unused seats are held for `pinned_by` while it acquires another feature's
-    seats.
+    searches: dict[Waiter, float] = field(default_factory=dict)
+    """The ready requests with other parts or ways, for which the pool may yet turn out to have
+    seats. Each has the time at which its search is given up.
     """
+    kept: list[Waiter] = field(default_factory=list)
+    """The parts for which seats are kept during a search for another feature, in queue order."""
+    kept_seats: int = 0
+    """The total number of seats that those parts need."""
     set_aside: int = 0
     """The seats promised to other servers or to requests, pending the commit of a command."""
     borrow: LocalBorrow | None = None
@@ -103,22 +106,34 @@ class FeatureQueue:
 
         It comes from the first queued request that needs nothing but seats.
         """
-        return self.ready[0].reason if self.ready else BorrowReason.REQUEST
+        return self.ready[0].entry.reason if self.ready else BorrowReason.REQUEST
 
     @property
     def first_queue_key(self) -> int:
         """The pool-wide sort key of the first request that needs only seats, or 0 if none."""
         return self.ready[0].queue_key if self.ready else 0
 
-    def pinned_queue_key(self, now: float) -> int | None:
-        """Return the sort key of the waiting request for which unused seats are kept here.
+    def has_request_ahead(self, entry: QueueEntry, order: QueueOrder) -> bool:
+        """Return whether a ready request other than `entry` comes before the position `order`."""
+        for waiter in self.ready:
+            if waiter.entry is not entry:
+                return waiter.order < order
+        return False
 
-        Return None if seats are not being kept for any request.
+    def count_kept_ahead(self, order: QueueOrder) -> int:
+        """Return the number of seats that are kept for requests before the position `order`."""
+        return sum(part.count for part in self.kept if part.order < order) if self.kept else 0
+
+    def is_undecided_for(self, order: QueueOrder) -> bool:
+        """Return whether kept seats may be about to become free for the position `order`.
+
+        Only searches for earlier requests count, so that no two searches wait for each other.
         """
-        waiter = self.pinned_by
-        return (
-            waiter.queue_key if waiter and waiter.wait_list and now < self.pinned_until_s else None
-        )
+        return any(part.order < order and part.search_order < order for part in self.kept)
+
+    def is_seeking_for(self, waiter: Waiter) -> bool:
+        """Return whether the pool has yet to be searched to the end for a ready request."""
+        return self.is_searching_for_seats or waiter in self.not_yet_borrowed_for
 
     def reset(self) -> None:
         """Discard the open borrow and the held seats when this server reenters service."""

@@ -35,6 +35,7 @@ from licraft.server.seats.token_fields import TokenDetails, build_details
 from licraft.server.seats.tokens import TokenIssuer
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.wait_queue import WaitQueue
+from licraft.server.seats.waiters import QueueOrder, Waiter
 from licraft.util.clock import Clock
 
 MAX_CHECKOUTS = 2_000_000
@@ -77,7 +78,7 @@ class GrantManager:
         self._loaded_ledger = _EMPTY_LEDGER
         self._is_loaded_ledger_complete = False
         self.ledger = CheckoutLedger()
-        self.waiting = WaitQueue(server, replicated, clock)
+        self.waiting = WaitQueue(server, replicated, clock, self.serve_queue)
         self.queues = self.waiting.queues
         self.incarnation = 0
         # The ledger reflects all checkout moves up to this log index.
@@ -147,7 +148,13 @@ class GrantManager:
         """Return the number of seats that may be granted or lent right now."""
         self.refresh_allocation(queue)
         in_use = self.ledger.in_use.get(queue.feature, 0)
-        return max(0, queue.allocation - in_use - queue.set_aside)
+        return max(0, queue.allocation - in_use - queue.set_aside - queue.kept_seats)
+
+    def grantable_seats_at(self, queue: FeatureQueue, order: QueueOrder) -> int:
+        """Return the grantable seats plus those that are kept for requests from `order` on."""
+        self.refresh_allocation(queue)
+        taken = self.ledger.in_use.get(queue.feature, 0) + queue.set_aside
+        return max(0, queue.allocation - taken - queue.count_kept_ahead(order))
 
     def unused_seats(self, queue: FeatureQueue) -> int:
         """Return how many allocated seats are neither in use nor held for a request or a peer."""
@@ -161,10 +168,11 @@ class GrantManager:
             return LendableSeats(0, 0, 0)
         queue, in_use = self.queue(feature), self.ledger.in_use.get(feature, 0)
         bound = seats.lendable_seats(self._server) - queue.set_aside
-        spare = (
-            0 if queue.ready or not self.may_grant() else min(self.grantable_seats(queue), bound)
-        )
-        return LendableSeats(in_use, max(0, spare), len(queue.waiters), queue.set_aside)
+        spare = max(0, min(self.grantable_seats(queue), bound)) if self.may_grant() else 0
+        waiting, moving = len(queue.waiters), queue.set_aside + queue.kept_seats
+        if queue.ready:
+            return LendableSeats(in_use, 0, waiting, moving, spare, queue.first_queue_key)
+        return LendableSeats(in_use, spare, waiting, moving)
 
     def seat_shortfall(self, queue: FeatureQueue) -> int:
         """Return how many more seats this server needs to serve a feature's waiting requests.
@@ -172,7 +180,8 @@ class GrantManager:
         Requests that are blocked by something else, such as a limit, are not counted.
         """
         in_use = self.ledger.in_use.get(queue.feature, 0)
-        return max(0, in_use + queue.set_aside + queue.wanted - self.allocation(queue.feature))
+        wanted = queue.wanted + queue.kept_seats if queue.wanted else 0
+        return max(0, in_use + queue.set_aside + wanted - self.allocation(queue.feature))
 
     def borrowing_threshold(self, seats: FeatureSeats) -> float:
         """Return the usage level of a feature above which this server borrows more seats."""
@@ -263,23 +272,33 @@ class GrantManager:
         transfer has succeeded or failed.
         """
         while not self.release_owed_seats(queue) and queue.ready:
-            unused = self.grantable_seats(queue)
+            first = queue.ready[0]
+            unused = self.grantable_seats_at(queue, first.order)
             if not unused or not self.may_grant() or self._clock.now() < queue.paused_until_s:
                 return
-            first = queue.ready[0]
-            if not self.waiting.reevaluate(first):
+            if not all(map(self.waiting.reevaluate, _list_waiting_ways(first))):
                 continue
-            if first.count > unused:
-                passing = next((each for each in queue.overtaking if each.count <= unused), None)
-                if passing is None:
-                    return
-                if not self.waiting.reevaluate(passing):
-                    continue
-                first = passing
-            if first.decision.done():
+            chosen = self._find_way_to_serve(queue)
+            if chosen is None:
+                return
+            if chosen.entry is not first.entry and not self.waiting.reevaluate(chosen):
+                continue
+            if chosen.decision.done():
                 return  # Its client is about to send its next request.
-            first.set_aside()
-            self.waiting.wake(first)
+            chosen.set_aside()
+            self.waiting.wake(chosen)
+
+    def _find_way_to_serve(self, queue: FeatureQueue) -> Waiter | None:
+        """Return the first request's best way that has enough seats, or else one that overtakes."""
+        entry = queue.ready[0].entry
+        for way in entry.ways:
+            is_next = way.wait_list is queue.ready and not queue.has_request_ahead(entry, way.order)
+            if is_next and way.count <= self.grantable_seats_at(queue, way.order):
+                return way
+            if self.waiting.is_searching_for(way):
+                break  # The pool may have seats for this way, which is better than the rest.
+        unused = self.grantable_seats(queue)
+        return next((each for each in queue.overtaking if each.count <= unused), None)
 
     def grant(
         self, feature: str, id: str, count: int, client: ClientIdentity, details: TokenDetails = ()
@@ -617,3 +636,8 @@ class GrantManager:
             )
         else:
             self._ledger_file.continue_rewrite()
+
+
+def _list_waiting_ways(waiter: Waiter) -> list[Waiter]:
+    """Return the ways of a waiter's request that are not being processed, best first."""
+    return [way for way in waiter.entry.ways if way.wait_list is not None]

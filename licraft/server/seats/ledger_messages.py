@@ -181,6 +181,10 @@ class LendableSeats(msgspec.Struct, array_like=True):
     """The number of requests that are waiting on that server."""
     moving: int = 0
     """The number of seats that are in transit to another server."""
+    collected: int = 0
+    """The unused seats that it would lend only for a request that comes before `queue_key`."""
+    queue_key: int = 0
+    """The key of its first request that waits for seats. Earlier releases omit both fields."""
 
 
 encode = msgspec.msgpack.Encoder().encode

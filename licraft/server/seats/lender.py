@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from itertools import islice
+from math import inf
 
 from licraft.core.allocation_table import FeatureSeats, PendingBorrow
 from licraft.core.borrow_types import LendLevel
@@ -18,6 +19,7 @@ from licraft.server.context import ServerContext
 from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.transfer import propose_seat_transfer
+from licraft.server.seats.waiters import QueueOrder
 
 _RETRY_DELAY_S = 0.05
 
@@ -45,13 +47,23 @@ class Lender:
         borrow = seats.pending.get(event.borrower) if seats else None
         if seats is None or borrow is None or borrow.id != event.borrow:
             self._unanswered.discard(event)
-        elif self._can_lend_to(borrow):
+        elif self._can_lend_to(borrow) and not self.is_undecided(seats, borrow):
             self._unanswered.discard(event)
             self.lend(seats, borrow, event.level, leader=False)
         else:  # On a busy machine this may be momentary, so answering "none" would be wrong.
             asyncio.get_running_loop().call_later(
                 _RETRY_DELAY_S, self._respond_to_lend_request, event
             )
+
+    def is_undecided(self, seats: FeatureSeats, borrow: PendingBorrow) -> bool:
+        """Return whether a borrower needs seats that are kept until a search here has ended."""
+        queue = self._grants.queue(seats.feature)
+        is_kept = queue.is_undecided_for(self._order_of(borrow))
+        return is_kept and borrow.need > self._seats_available_for(queue, seats, borrow)
+
+    def _order_of(self, borrow: PendingBorrow) -> QueueOrder:
+        """Return a borrower's position among the local requests. Server names break ties."""
+        return borrow.since, -inf if borrow.server < self._context.name else inf, 0
 
     def lend(
         self, seats: FeatureSeats, borrow: PendingBorrow, level: LendLevel, *, leader: bool
@@ -88,8 +100,8 @@ class Lender:
         seats = self._grants.state.table.features[queue.feature]
         before = queue.set_aside
         unused = self._grants.unused_seats(queue)
-        if queue.ready and not seats.excess_seats:
-            unused -= queue.received  # These were borrowed for requests that are still waiting.
+        if not seats.excess_seats:  # Some were borrowed for requests that are still waiting.
+            unused -= max(queue.received if queue.ready else 0, queue.kept_seats)
         if (
             due := min(unused, seats.max_seats_to_release(self._context.name) - queue.set_aside)
         ) > 0:
@@ -130,16 +142,9 @@ class Lender:
         goes_first = not queue.ready or (borrow.since, borrow.server) < own
         if borrow.server == self._context.name or not goes_first or not self._can_lend_to(borrow):
             return 0
-        pinned = queue.pinned_queue_key(self._context.now()) if borrow.hold else None
-        if pinned is not None and (pinned, self._context.name) < (borrow.since, borrow.server):
-            return 0
+        unused = self._grants.grantable_seats_at(queue, self._order_of(borrow))
         lendable = seats.lendable_seats(self._context.name) - queue.set_aside
-        return max(
-            0,
-            min(
-                self._grants.grantable_seats(queue), lendable, seats.borrowable_seats(borrow.server)
-            ),
-        )
+        return max(0, min(unused, lendable, seats.borrowable_seats(borrow.server)))
 
     def _spare_seats(self, queue: FeatureQueue, seats: FeatureSeats) -> int:
         """Return the number of seats that this server can lend without having to borrow itself."""

@@ -18,19 +18,26 @@ _REPORTING_MIN_VERSION = 4
 def visible_waiters(queue: FeatureQueue | None) -> list[Waiter]:
     """Return a queue's waiting requests for listings, without counting a client twice.
 
+    A request with several ways is represented by the best one that is not blocked, if any.
+
     A denied request stays in the queue briefly, to hold its place for a retry. A retry without an
     `id` gets a second entry instead of that place. In that case only the retry is listed.
     """
     if queue is None:
         return []
+    listed = [
+        ways[0] if len(ways) == 1 else min(ways, key=_is_blocked) for ways in queue.waiters.values()
+    ]
     kept = {waiter for waiter in queue.overdue if waiter.decision.done()}
     if not kept:
-        return list(queue.waiters)
+        return listed
     sharers = {waiter.client.user for waiter in kept}
-    asking = {
-        (r.client[1:], r.count) for r in queue.waiters if r.client.user in sharers and r not in kept
-    }
-    return [r for r in queue.waiters if r not in kept or (r.client[1:], r.count) not in asking]
+    asking = {(r.client[1:], r.count) for r in listed if r.client.user in sharers and r not in kept}
+    return [r for r in listed if r not in kept or (r.client[1:], r.count) not in asking]
+
+
+def _is_blocked(waiter: Waiter) -> bool:
+    return waiter.condition.blocker is not None
 
 
 def local_wait_counts(queue: FeatureQueue | None) -> WaitCounts:

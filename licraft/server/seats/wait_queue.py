@@ -4,6 +4,10 @@ All requests share one order (see `queue_order`). Those that need only seats are
 `GrantManager.serve_queue` serves them in that order, and this server borrows seats for them. The
 others are *blocked*, for example by a limit, and do not hold up anyone else.
 
+A request has one `QueueEntry`, with a `Waiter` for each way to serve it. A way with several parts
+waits for one feature at a time. That this server has too few seats of a feature does not mean that
+the pool has, so the way keeps its turn for its other parts until the search for seats has failed.
+
 Blocked requests are kept in one wait list per blocker, so that the work per event does not grow
 with the length of the queue. After a state change, only the head of a list is re-evaluated, and the
 next request only if the head has moved. Per-user limits can create one list per user. Those lists
@@ -23,10 +27,11 @@ from licraft.core.command_outcomes import DenialCode
 from licraft.schema.queue import NON_COMPETING_REASONS
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.seats.checkout_ownership import may_resume_queue_position
-from licraft.server.seats.feature_queue import FeatureQueue
+from licraft.server.seats.feature_queue import SEARCH_TIMEOUT_S, FeatureQueue
 from licraft.server.seats.queue_order import TOP_PRIORITY, LogIndexTimeline, make_queue_key
 from licraft.server.seats.quota_waiters import LIMIT_SEPARATOR, LOCAL_PREFIX, QuotaWaiterRegistry
 from licraft.server.seats.waiters import (
+    QueueEntry,
     QueueOrder,
     WaitCondition,
     WaitDeadlines,
@@ -60,7 +65,15 @@ _SETTLE_S = 0.5
 class WaitQueue:
     """All requests waiting on this server, in per-feature queues and wait lists."""
 
-    def __init__(self, server: str, replicated: ReplicatedState, clock: Clock) -> None:
+    def __init__(
+        self,
+        server: str,
+        replicated: ReplicatedState,
+        clock: Clock,
+        serve: Callable[[FeatureQueue], None],
+    ) -> None:
+        """Create the queue; `serve` hands out a feature's unused seats."""
+        self._serve = serve
         self._replicated = replicated
         self._clock = clock
         self.queues: dict[str, FeatureQueue] = {}
@@ -75,8 +88,8 @@ class WaitQueue:
         self._groups: dict[str, dict[Hashable, list[Waiter]]] = {}
         self._by_deadline: list[Waiter] = []
         """The requests in wait lists that are not yet overdue, sorted by deadline."""
-        self._held_positions: dict[str, Waiter] = {}
-        """The requests whose positions are held for their clients' next long poll, by id."""
+        self._held_positions: dict[tuple[str, int], Waiter] = {}
+        """The ways whose positions are held for their clients' next long poll, by id and rank."""
         self._per_user: Counter[str] = Counter()
         self._serial = 0
         self._waiters_to_evaluate: deque[Waiter] = deque()
@@ -112,7 +125,7 @@ class WaitQueue:
         waited_s: float = 0.0,
         since: int = 0,
     ) -> Waiter:
-        """Create the queue entry for a request. Call `enqueue` to add it to the queue.
+        """Create a request's queue entry, and return its first way, to be passed to `enqueue`.
 
         The request normally counts as arriving now. To backdate it, pass the seconds that it has
         already waited (`waited_s`), or the Raft log index at which it began to wait (`since`).
@@ -122,36 +135,45 @@ class WaitQueue:
             self.timeline.record_sample(now, state)  # This may be the first request since startup.
             since = self.timeline.index_at(now - waited_s) + 1
         self._serial += 1
-        return Waiter(id, client, reason, since or state.index + 1, now - waited_s, self._serial)
+        since = since or state.index + 1
+        return Waiter(QueueEntry(id, client, reason, since, now - waited_s, self._serial))
 
     def resume_held_position(
-        self, id: str, client: ClientIdentity, seats: dict[str, int]
+        self,
+        id: str,
+        rank: int,
+        client: ClientIdentity,
+        seats: dict[str, int],
+        entry: QueueEntry | None,
     ) -> Waiter | None:
-        """Return the queue entry saved for a retrying client, if it wants the same `seats`."""
-        kept = self._held_positions.get(id)
+        """Return the way saved for a retrying client, if it wants the same `seats`.
+
+        `entry` is the request's queue entry, if one of its other ways has one already.
+        """
+        kept = self._held_positions.get((id, rank))
         if kept is None or not may_resume_queue_position(kept.client, client):
             return None
-        if seats.get(kept.condition.feature) != kept.count:
+        if seats.get(kept.condition.feature) != kept.count or entry not in (None, kept.entry):
             self.dequeue(kept)
             return None
-        return self._held_positions.pop(id)
+        return self._held_positions.pop((id, rank))
 
     def sort_key_for(self, waiter: Waiter, priority: int) -> QueueOrder:
         """Return the request's pool-wide sort key, given its priority under the policy."""
         first = self._replicated.state.waiting.first
-        is_first = bool(first) and waiter.since <= max(
-            first.get(n, -1) for n in waiter.ids_for_move_to_front
+        is_first = bool(first) and waiter.entry.since <= max(
+            first.get(n, -1) for n in waiter.entry.ids_for_move_to_front
         )
         return (
-            make_queue_key(TOP_PRIORITY if is_first else priority, waiter.since),
+            make_queue_key(TOP_PRIORITY if is_first else priority, waiter.entry.since),
             waiter.began_s,
-            waiter.serial,
+            waiter.entry.serial,
         )
 
     def move_to_front(self, who: str) -> None:
         """Reposition the requests of a client that an administrator has moved to the front."""
         for waiter in self._queued_waiters():
-            if who in waiter.ids_for_move_to_front:
+            if who in waiter.entry.ids_for_move_to_front:
                 self._move_to_wait_list(waiter, waiter.condition)
 
     # -- joining and leaving the queue --------------------------------------------------------
@@ -161,7 +183,7 @@ class WaitQueue:
 
         Return False if the queue is full.
         """
-        if not self._is_enqueued(waiter):
+        if not waiter.entry.ways:
             own, length = (
                 self._per_user[_user_key(waiter)],
                 len(self.queue(condition.feature).waiters),
@@ -193,7 +215,7 @@ class WaitQueue:
 
     def wake(self, waiter: Waiter, denial: DenialCode | None = None) -> None:
         """End a request's wait, with a denial code or with None to let it proceed."""
-        if self._held_positions.get(waiter.id) is waiter:
+        if self._held_positions.get(_held_key(waiter)) is waiter:
             self.dequeue(waiter)
             return
         self.pause_waiting(waiter)
@@ -205,11 +227,12 @@ class WaitQueue:
         if not self._is_enqueued(waiter):
             return
         self.pause_waiting(waiter)
-        if self._held_positions.get(waiter.id) is waiter:
-            del self._held_positions[waiter.id]
+        if self._held_positions.get(_held_key(waiter)) is waiter:
+            del self._held_positions[_held_key(waiter)]
         self._remove_from_feature_queue(waiter)
         waiter.evaluate = waiter.set_aside = noop  # Break the reference cycle.
-        self._per_user[_user_key(waiter)] -= 1
+        if not waiter.entry.ways:
+            self._per_user[_user_key(waiter)] -= 1
         if not self._per_user[_user_key(waiter)]:
             del self._per_user[_user_key(waiter)]
         # The next request may now proceed.
@@ -220,9 +243,9 @@ class WaitQueue:
         if waiter.wait_list is None:
             self.dequeue(waiter)
             return
-        if (earlier := self._held_positions.get(waiter.id)) is not None:
+        if (earlier := self._held_positions.get(_held_key(waiter))) is not None:
             self.dequeue(earlier)
-        self._held_positions[waiter.id] = waiter
+        self._held_positions[_held_key(waiter)] = waiter
 
     # -- denials ----------------------------------------------------------------------------
 
@@ -240,6 +263,8 @@ class WaitQueue:
             if waiter.decision.done():
                 if not may_resume:
                     self.dequeue(waiter)
+            elif now < timeouts.search_s and queue.is_undecided_for(waiter.order):
+                continue
             elif now >= (
                 limit_s(waiter) if waiter.wait_list is queue.ready else timeouts.blocked_s
             ):
@@ -334,54 +359,101 @@ class WaitQueue:
         if was_blocked and not waiter.condition.blocker and len(self._replicated.state.servers) > 1:
             self.queue(waiter.condition.feature).paused_until_s = self._clock.now() + _SETTLE_S
 
+    # -- searches for one of several parts or ways --------------------------------------------
+
+    def _start_search(self, queue: FeatureQueue, waiter: Waiter, until_s: float) -> None:
+        """Keep the seats and quotas of a request's other parts from later requests."""
+        queue.searches[waiter] = until_s
+        waiter.kept_parts = tuple(
+            Waiter(
+                waiter.entry,
+                condition=part,
+                order=self.sort_key_for(waiter, part.priority),
+                search_order=waiter.order,
+            )
+            for part in waiter.condition.other_parts
+        )
+        for part in waiter.kept_parts:
+            other = self.queue(part.condition.feature)
+            insert_sorted(other.kept, part)
+            other.kept_seats += part.count
+            self.quota_waiters.add(part)
+
+    def end_failed_searches(self, queue: FeatureQueue) -> None:
+        """Give up what is kept for the requests that the pool has too few seats for."""
+        now = self._clock.now()
+        for waiter, until_s in list(queue.searches.items()):
+            is_open = queue.is_seeking_for(waiter) or queue.is_undecided_for(waiter.order)
+            if now >= until_s or not is_open:
+                self._release_kept_seats(queue, waiter)
+                self._release_kept_quotas(waiter)
+
+    def is_searching_for(self, waiter: Waiter) -> bool:
+        """Return whether it is still unknown if the pool has the seats for one of several ways."""
+        return waiter in self.queue(waiter.condition.feature).searches
+
+    def _release_kept_seats(self, queue: FeatureQueue, waiter: Waiter) -> None:
+        if queue.searches.pop(waiter, None) is None:
+            return
+        for part in waiter.kept_parts:
+            other = self.queue(part.condition.feature)
+            remove_sorted(other.kept, part)
+            other.kept_seats -= part.count
+            # Not at once, because the request may be about to take or keep these seats again.
+            asyncio.get_running_loop().call_soon(self._serve, other)
+
+    def _release_kept_quotas(self, waiter: Waiter) -> None:
+        for part in waiter.kept_parts:
+            self.quota_waiters.remove(part)
+            self.mark_quotas_changed(part.condition.quotas)
+        waiter.kept_parts = ()
+
     # -- bookkeeping ------------------------------------------------------------------------
 
     def _queued_waiters(self) -> list[Waiter]:
         queues = self.busy.values()
         return [
-            waiter for queue in queues for waiter in queue.waiters if waiter.wait_list is not None
+            waiter
+            for queue in queues
+            for ways in queue.waiters.values()
+            for waiter in ways
+            if waiter.wait_list is not None
         ]
 
     def _is_enqueued(self, waiter: Waiter) -> bool:
-        queue = self.queues.get(waiter.condition.feature)
-        return queue is not None and waiter in queue.waiters
+        return waiter in waiter.entry.ways
 
     def _move_to_wait_list(self, waiter: Waiter, condition: WaitCondition) -> None:
         """Give a request a new wait condition, and move it to the corresponding wait list."""
         order, old = self.sort_key_for(waiter, condition.priority), waiter.condition
         if waiter.wait_list is not None and (condition, order) == (old, waiter.order):
             return
+        queue = self.busy[condition.feature] = self.queue(condition.feature)
+        search_until_s = (
+            queue.searches.get(waiter)
+            if waiter.wait_list is queue.ready
+            else self._clock.now() + SEARCH_TIMEOUT_S
+        )
         self.pause_waiting(waiter)
         if self._is_enqueued(waiter):
             self._remove_from_feature_queue(waiter)
-            if old.feature != condition.feature and not (old.blocker or condition.blocker):
-                self._hold_unused_seats_briefly(self.queue(old.feature), waiter)
         if old.reason in NON_COMPETING_REASONS:
             waiter.held_until_s = self._clock.now()
         waiter.condition, waiter.order = condition, order
-        queue = self.busy[condition.feature] = self.queue(condition.feature)
-        queue.waiters[waiter] = None
+        insort(waiter.entry.ways, waiter, key=_rank)
+        insort(queue.waiters.setdefault(waiter.entry, []), waiter, key=_rank)
         self.quota_waiters.add(waiter)
         for wait_list in self._lists_containing(waiter, queue):
             insert_sorted(wait_list, waiter)
         if condition.blocker is None:
             waiter.wait_list = queue.ready
-            queue.wanted += condition.count
+            queue.wanted += _count_added_demand(queue, waiter)
             queue.not_yet_borrowed_for.add(waiter)
+            if search_until_s and (condition.other_parts or waiter.entry.has_alternatives):
+                self._start_search(queue, waiter, search_until_s)
         else:
             waiter.wait_list = self._blocked[_blocking_limit_key(condition)][condition.blocker]
         self._start_wait_timeout(waiter)
-
-    def _hold_unused_seats_briefly(self, queue: FeatureQueue, waiter: Waiter) -> None:
-        """Briefly stop lending a feature's unused seats, for a request that needs several features.
-
-        This gives the request time to get its other features. Otherwise two servers with such
-        requests could keep borrowing each other's seats forever.
-        """
-        now = self._clock.now()
-        pinned = queue.pinned_queue_key(now)
-        if pinned is None or waiter.queue_key < pinned:
-            queue.pinned_by, queue.pinned_until_s = waiter, now + _SETTLE_S
 
     def _lists_containing(self, waiter: Waiter, queue: FeatureQueue) -> Iterable[list[Waiter]]:
         """Yield every sorted list that contains the request while it is waiting."""
@@ -405,14 +477,20 @@ class WaitQueue:
         for group, kind in condition.groups:
             _drop_if_empty(self._groups, group, kind)
         if condition.blocker is None:
-            queue.wanted -= condition.count
+            queue.wanted -= _count_added_demand(queue, waiter)
             queue.not_yet_borrowed_for.discard(waiter)
+            self._release_kept_seats(queue, waiter)
         else:
             _drop_if_empty(self._blocked, _blocking_limit_key(condition), condition.blocker)
         waiter.wait_list = None
 
     def _remove_from_feature_queue(self, waiter: Waiter) -> None:
-        del self.queue(waiter.condition.feature).waiters[waiter]
+        entry, waiters = waiter.entry, self.queue(waiter.condition.feature).waiters
+        entry.ways.remove(waiter)
+        waiters[entry].remove(waiter)
+        if not waiters[entry]:
+            del waiters[entry]
+        self._release_kept_quotas(waiter)
         self.quota_waiters.remove(waiter)
         self.mark_quotas_changed(waiter.condition.quotas)  # Others may have been queued behind it.
 
@@ -427,9 +505,10 @@ class WaitQueue:
         if waiter in overdue:
             del overdue[waiter]
         else:
-            del self._by_deadline[
-                bisect_left(self._by_deadline, _deadline_sort_key(waiter), key=_deadline_sort_key)
-            ]
+            first = bisect_left(
+                self._by_deadline, _deadline_sort_key(waiter), key=_deadline_sort_key
+            )
+            del self._by_deadline[self._by_deadline.index(waiter, first)]
 
 
 def _blocking_limit_key(condition: WaitCondition) -> str:
@@ -450,7 +529,24 @@ def _drop_if_empty(
 
 
 def _deadline_sort_key(waiter: Waiter) -> tuple[float, int]:
-    return waiter.timeouts.deadline_s, waiter.serial
+    return waiter.timeouts.deadline_s, waiter.entry.serial
+
+
+def _rank(waiter: Waiter) -> int:
+    return waiter.rank
+
+
+def _held_key(waiter: Waiter) -> tuple[str, int]:
+    return waiter.entry.id, waiter.rank
+
+
+def _count_added_demand(queue: FeatureQueue, waiter: Waiter) -> int:
+    """Return how many more seats a way needs than the other ready ways of its request."""
+    largest = 0
+    for other in waiter.entry.ways:
+        if other is not waiter and other.wait_list is queue.ready:
+            largest = max(largest, other.count)
+    return max(0, waiter.count - largest)
 
 
 def _user_key(waiter: Waiter) -> str:

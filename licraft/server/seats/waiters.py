@@ -52,6 +52,8 @@ class WaitCondition:
     """What the seats would pay for."""
     level_group: str = ""
     """The group that a leveled request would join (see `core.leveling`)."""
+    other_parts: tuple[WaitCondition, ...] = field(default=(), compare=False)
+    """What the request needs of its other features, unless this one is known to be used up."""
 
     def seats_of(self, quota: str) -> int:
         """Return how much the request needs of a quota, which may be one of its product's."""
@@ -82,11 +84,8 @@ def _create_decision_future() -> asyncio.Future[DenialCode | None]:
 
 
 @dataclass(slots=True, eq=False)
-class Waiter:
-    """A checkout request that may have to wait.
-
-    It keeps its queue position even if the reason for waiting changes.
-    """
+class QueueEntry:
+    """A request's position in the queue, which all its alternatives and parts have in common."""
 
     id: str
     client: ClientIdentity
@@ -95,6 +94,35 @@ class Waiter:
     """The log index at which the client started waiting, on this or another server."""
     began_s: float
     serial: int
+    has_alternatives: bool = False
+    ways: list[Waiter] = field(default_factory=list)
+    """The ways to serve the request that are queued, best first."""
+
+    @property
+    def client_key(self) -> str:
+        """An id for the client that stays the same whichever server it waits on."""
+        return self.client.id if self.client.id and has_own_client_id(self.client) else self.id
+
+    @property
+    def ids_for_move_to_front(self) -> tuple[str, str]:
+        """The ids that an administrator can use to move this client to the front of the queue.
+
+        Both the hashed and the plain client id are accepted, because current releases list the hash
+        and older releases list the plain id.
+        """
+        return hash_client_id(self.client_key), self.client_key
+
+
+@dataclass(slots=True, eq=False)
+class Waiter:
+    """One way to serve a request, which waits for one feature at a time.
+
+    It keeps its queue position even if the feature or the reason for waiting changes.
+    """
+
+    entry: QueueEntry
+    rank: int = 0
+    """Its position among the request's alternatives."""
     evaluate: Callable[[], WaitCondition | None] = noop
     """A callback that returns the current wait condition, or None if the request needs no unused
     seats.
@@ -114,6 +142,20 @@ class Waiter:
     """When the request was last held back (see `NON_COMPETING_REASONS`). Its wait for seats is
     measured from then.
     """
+    kept_parts: tuple[Waiter, ...] = ()
+    """Placeholders that keep its turn for its other features while the pool is searched."""
+    search_order: QueueOrder = (0, 0.0, 0)
+    """For such a placeholder: the request's sort key for the feature that is searched for."""
+
+    @property
+    def client(self) -> ClientIdentity:
+        """The client that is waiting."""
+        return self.entry.client
+
+    @property
+    def began_s(self) -> float:
+        """When the client started waiting, on this or another server."""
+        return self.entry.began_s
 
     @property
     def count(self) -> int:
@@ -134,20 +176,6 @@ class Waiter:
         """
         return (self.wait_list[0] if self.wait_list else self).condition.reason
 
-    @property
-    def client_key(self) -> str:
-        """An id for the client that stays the same whichever server it waits on."""
-        return self.client.id if self.client.id and has_own_client_id(self.client) else self.id
-
-    @property
-    def ids_for_move_to_front(self) -> tuple[str, str]:
-        """The ids that an administrator can use to move this client to the front of the queue.
-
-        Both the hashed and the plain client id are accepted, because current releases list the hash
-        and older releases list the plain id.
-        """
-        return hash_client_id(self.client_key), self.client_key
-
 
 def insert_sorted(wait_list: list[Waiter], waiter: Waiter) -> None:
     """Insert a request into a sorted list. Its `order` must not change until it is removed."""
@@ -156,7 +184,8 @@ def insert_sorted(wait_list: list[Waiter], waiter: Waiter) -> None:
 
 def remove_sorted(wait_list: list[Waiter], waiter: Waiter) -> None:
     """Remove a request from a sorted list that contains it."""
-    del wait_list[count_ahead(wait_list, waiter.order)]
+    # The ways of one request can have the same order.
+    del wait_list[wait_list.index(waiter, count_ahead(wait_list, waiter.order))]
 
 
 def count_ahead(wait_list: list[Waiter], order: QueueOrder) -> int:
