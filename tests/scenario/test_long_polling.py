@@ -52,7 +52,7 @@ class PollingClients:
         """
         servers = [self.pool.server(name) for name in self.pool.running]
         return any(
-            request.id == str(len(self.served))
+            request.entry.id == str(len(self.served))
             and request.timeouts.deadline_s > server.clock.now() + SLICE_S / 2
             for server in servers
             for request in server.grants.queue("cad").ready
