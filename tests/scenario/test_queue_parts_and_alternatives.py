@@ -4,10 +4,12 @@ import asyncio
 from itertools import count
 
 import pytest
+from support.named_users import install, sign
 from support.scenario_helpers import count_committed
 from support.sites import Company
 
-from licraft.core.commands import Borrow, Release, TakeRight
+from licraft.core.commands import Borrow, LendBooked, Release, TakeRight
+from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
@@ -190,6 +192,85 @@ async def test_waiting_commits_nothing(pool):
         assert all(each.cancel() for each in waiting)
 
 
+# -- quotas ---------------------------------------------------------------------------------------
+
+
+async def test_a_small_request_does_not_overtake_a_large_one_for_the_same_editions(pool):
+    async with pool:
+        await install(pool, sign(pool, count=3, options={"edition": "pro"}), sign(pool, count=1))
+        held = await take(pool, "ann", "cad", 3)
+        large = await wait_for(pool, "bob", "cad", 3, at=1)
+        assert (await ask(pool, "cy", "cad", at=2)).code == "no_seats"
+        await check_in(pool, held)
+        assert large.result()
+
+
+async def test_a_request_that_is_too_large_for_its_edition_holds_up_nobody(pool):
+    async with pool:
+        await install(pool, sign(pool, count=2, options={"edition": "pro"}), sign(pool, count=2))
+        large = await wait_for(pool, "bob", "cad", 3, options=["edition=pro"])
+        await take(pool, "cy", "cad", at=2, options=["edition=pro"])
+        assert large.cancel()
+
+
+async def test_an_alternative_with_priority_does_not_hold_up_the_others_of_its_request(pool):
+    async with pool:
+        await pool.install({"units": 11}, prices=PRICES)
+        await install_policy(
+            pool, "priority: big, for: ann, place: 5", "reserve: units, for: boss, seats: 1"
+        )
+        _, small = [await take(pool, "bob", name) for name in ("big", "small")]
+        waiting = await wait_for(pool, "ann", "big", alternatives=["small"])
+        await check_in(pool, small)
+        assert waiting.result().feature == "small"
+
+
+async def test_a_lingering_seat_that_one_part_takes_over_is_not_counted_twice(pool):
+    async with pool:
+        await pool.install({"cad": 9}, prices=[PriceCode("flow", "cad", 2)])
+        await install_policy(
+            pool, "limit: cad, for: everyone, each: 3", "linger: cad, for: everyone, time: 5m"
+        )
+        await check_in(pool, await take(pool, "ann", "cad"))
+        await take(pool, "ann", {"cad": 1, "flow": 1})
+        assert (await ask(pool, "ann", "cad")).code == "limit_reached"
+
+
+async def test_the_units_of_one_part_do_not_count_toward_the_version_of_another(pool):
+    async with pool:
+        price = sign(pool, feature="analyze", paid_with="cad", price=2)
+        await install(
+            pool, sign(pool, count=2, version="1"), sign(pool, count=1, version="2"), price
+        )
+        await install_policy(pool, "limit: cad, for: everyone, each: 9")
+        await take(pool, "ann", {"analyze": 1, "cad": 1}, version="2")
+
+
+async def test_parts_that_exceed_a_limit_together_hold_up_nobody(pool):
+    async with pool:
+        await pool.install({"units": 20}, prices=PRICES)
+        await install_policy(pool, "limit: units, for: everyone, together: 11")
+        await take(pool, "bob", "small")
+        waiting = await wait_for(pool, "ann", {"big": 1, "small": 1})
+        await take(pool, "cy", "big", at=1)
+        assert waiting.cancel()
+
+
+async def test_products_of_one_request_wait_for_the_sum_of_their_booked_units(pool):
+    async with pool:
+        await pool.install({"units": 10}, prices=PRICES)
+        booking = BookingRequest("job", {"units": 10}, 3600.0, client=ClientInfo(user="ann"))
+        await pool.server("alpha").book(booking)
+        step = await take(pool, "ann", "small", booking="job")
+        waiting = await wait_for(pool, "ann", {"big": 1, "small": 1}, booking="job")
+        await pool.advance(3.0)
+        index = pool.server("alpha").state.index
+        await pool.advance(3.0)
+        assert not count_committed(pool, LendBooked, index)
+        await check_in(pool, step)
+        assert waiting.result()
+
+
 # -- denials and dry runs -------------------------------------------------------------------------
 
 
@@ -226,3 +307,21 @@ async def test_a_dry_run_counts_the_seats_that_priority_takes_from_a_waiting_req
         assert (await server.check("cad", 1, "", "cy", "")).granted
         await take(pool, "cy", "cad", at=at)
         assert waiting.cancel()
+
+
+async def test_a_denial_gives_the_same_reason_for_two_prices_once(pool):
+    async with pool:
+        prices = [PriceCode("flow", "cad", 1, version=version) for version in ("1", "2")]
+        await pool.install({"cad": 1}, prices=prices)
+        await take(pool, "bob", "cad")
+        assert (await ask(pool, "ann", "flow")).detail.count("flow needs 1 cad") == 1
+
+
+@pytest.mark.parametrize("free", [0, 1])
+async def test_two_leveled_products_of_one_request_need_the_units_of_one(pool, free):
+    async with pool:
+        prices = [PriceCode(name, "units", 1, level="user") for name in ("flow", "mesh")]
+        await pool.install({"units": 1 + free}, prices=prices)
+        await take(pool, "bob", "units", at=1)
+        answer = await ask(pool, "ann", {"flow": 1, "mesh": 1})
+        assert len(answer.authorizations) == 2 if free else answer.code == "no_seats"

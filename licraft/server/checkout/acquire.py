@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from functools import partial
 
-from msgspec import UNSET, structs
+from msgspec import UNSET
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect, DenialCode
@@ -476,7 +476,7 @@ class SeatAcquirer:
         quota_check = self.evaluator.check_quotas(attempt.waiter, request, plan)
         if quota_check.blocker is None:
             return None
-        denial = self._find_quota_denial(request, plan)
+        denial = self.evaluator.quotas.find_denial(request, plan)
         is_under_way = denial is None or plan.kind is GrantKind.BOOKED
         if (
             is_under_way
@@ -501,20 +501,11 @@ class SeatAcquirer:
             return Denied(request, denial)
         # The log may contain checkins that this server has not applied yet, so propose the claim
         # and let the state machine decide. A leveled claim cannot be made without its seats.
-        if request.is_leveled or plan.freed < 0:
+        if request.is_leveled or plan.earlier:
             attempt.was_rejected = True
             await self._claimer.catch_up()
             return RETRY
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
-
-    def _find_quota_denial(self, request: SeatRequest, plan: GrantPlan) -> Problem | None:
-        """Return a denial if a quota or the job's booking is too full, otherwise None."""
-        if plan.kind is GrantKind.BOOKED and request.booking:
-            return self._steps.check_availability(request, request.booking)
-        demand, old = plan.demand, plan.checkout
-        if plan.freed < 0:
-            request = structs.replace(request, count=request.count - plan.freed)
-        return None if demand is None else self._claimer.predict_denial(request, demand, old)
 
     # -- committing -------------------------------------------------------------------------
 
@@ -558,12 +549,13 @@ class SeatAcquirer:
                 if request.count and not attempt.has_seats_for(request):
                     return RETRY
                 attempt.hand_over_seats(request)
-            ids = [id] if plan.checkout is None else [id, plan.checkout.id]
+            old_ids = plan.list_replaced_ids()
+            ids = [id, *old_ids]
             attempt.pinned_claim_ids += ids
             self._claimer.pin_claims(ids)
             may_share = plan.share_demand(attempt.acquire_request.options) is not None
             effect = await self._claimer.commit_claim(
-                request, plan.demand, plan.checkout, may_share=may_share
+                request, plan.demand, old_ids, may_share=may_share
             )
             if id in self._context.state.kept and plan.demand.terms is not None:
                 # A retry has taken the seats offline, so no server can get a claim with this ID.
@@ -603,7 +595,7 @@ class SeatAcquirer:
         if now < attempt.timeouts.blocked_s and not attempt.is_final_check:
             return RETRY
         detail = "the quotas changed while this server was granting the seats: try again"
-        denial = self._find_quota_denial(request, plan)
+        denial = self.evaluator.quotas.find_denial(request, plan)
         return Denied(
             request, denial or self._responses.failover_error(DenialCode.NO_QUORUM, detail)
         )

@@ -363,7 +363,7 @@ class AdmissionController:
         if does is GrantKind.TAKE_UNUSED and not takes:
             old = None
         offers = tuple(offer for group in groups for offer in self._modes.offers.peer_offers(group))
-        return GrantPlan(does, old, demand, takes, groups, offers, share_group, 0, is_over_quota)
+        return GrantPlan(does, old, demand, takes, groups, offers, share_group, (), is_over_quota)
 
     def _is_over_quota(self, request: SeatRequest, demand: QuotaDemand | None) -> bool:
         """Return whether a quota is already exceeded, so that even lingering seats cannot help."""

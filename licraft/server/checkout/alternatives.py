@@ -185,10 +185,8 @@ def _combine_denials(denials: Sequence[Denied], parts: int) -> Denied:
     if parts > 1:  # The last combination shows what remains short when all choices are used up.
         return max(reversed(denials), key=_may_change)
     first, *others = sorted(denials, key=lambda each: not _may_change(each))
-    reasons = [
-        restate_for_product(each.request, each.problem).detail
-        for each in others[: _MAX_REASONS - 1]
-    ]
+    details = (restate_for_product(each.request, each.problem).detail for each in (first, *others))
+    reasons = list(dict.fromkeys(details))[1:_MAX_REASONS]
     problem, more = first.problem, "".join(f"; {reason}" for reason in reasons)
     summary = problem.summary and problem.summary + more
     return Denied(

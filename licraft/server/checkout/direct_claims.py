@@ -65,7 +65,7 @@ class DirectClaims:
         self._claimer.pin_claims([id])
         try:
             ldap_generation = self._rules.ldap_generation
-            effect = await self._claimer.commit_claim(request, demand, None, may_share=True)
+            effect = await self._claimer.commit_claim(request, demand, (), may_share=True)
             if isinstance(effect, Problem):
                 return effect
             if effect is CommandEffect.DONE and ldap_generation == self._rules.ldap_generation:

@@ -11,6 +11,7 @@ from enum import Enum
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.named_users import PlaceRequest
 from licraft.policies.policy import QuotaDemand
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.license.code_selection import CodeFilter
 from licraft.server.seats.reusable_seat_offers import SeatOffer
 from licraft.server.seats.token_fields import TokenFields
@@ -80,12 +81,19 @@ class GrantPlan:
     groups: tuple[str, ...] = ()
     offers: tuple[SeatOffer, ...] = ()
     share_group: str = ""
-    freed: int = 0
-    """Minus the seats that earlier parts of the same request are about to claim."""
+    earlier: tuple[tuple[SeatRequest, GrantPlan], ...] = ()
+    """The parts of the same request that are granted first, and take the same counted feature."""
     is_over_quota: bool = False
     """Whether `groups` leaves out lingering seats only because a quota is exceeded right now."""
     new_user: PlaceRequest | None = None
     """A named user's places that must be committed before the grant."""
+
+    def list_replaced_ids(self) -> list[str]:
+        """Return the checkouts that end with the grant, including those of the earlier parts."""
+        ids = self.earlier[-1][1].list_replaced_ids() if self.earlier else []
+        if self.checkout is None or self.kind in (GrantKind.SHARE, GrantKind.ALREADY_GRANTED):
+            return ids
+        return [self.checkout.id, *ids]
 
     def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
         """Return `demand` if it is all that sets the request apart from a plain one.

@@ -4,8 +4,9 @@ A quota is a policy limit, a version's seat count or a booking. It blocks only t
 applies to. Normally, a request that is too large for a quota does not hold up the requests behind
 it.
 
-The exception is the unreserved seats of a feature that has reservations. These are granted in queue
-order, so that later, smaller requests do not overtake a large one.
+The exceptions are the quotas that stand for the seats themselves: the unreserved seats of a feature
+that has reservations, and the seats of the license codes that a request may use. These are granted
+in queue order, so that later, smaller requests do not overtake a large one.
 """
 
 from __future__ import annotations
@@ -15,9 +16,12 @@ from dataclasses import dataclass
 
 from msgspec import structs
 
-from licraft.core.admission import Quota, QuotaKind, iter_quotas
+from licraft.core.admission import Quota, QuotaKind, count_others, iter_quotas, list_free_terms
+from licraft.core.commands import TakeRight
+from licraft.core.license_terms import choose_terms, count_choosable_seats
 from licraft.core.quota import QuotaState
 from licraft.policies.policy import QuotaDemand
+from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.job_steps import JobStepManager
@@ -46,6 +50,15 @@ class QuotaCheckResult:
 
 
 _UNLIMITED = QuotaCheckResult()
+_COMMON_TO_PARTS = (
+    QuotaKind.SEATS,
+    QuotaKind.BOOKING,
+    QuotaKind.LIMIT,
+    QuotaKind.RESERVED,
+    QuotaKind.VERSION,
+    QuotaKind.PROOFS,
+)
+"""The kinds of quotas in which the parts of a request simply add up."""
 
 
 class QuotaChecker:
@@ -77,21 +90,13 @@ class QuotaChecker:
         `order` is its queue position, and `awaited` lists the quotas that it is already waiting on.
         If `overtakes` is true, room is left only for earlier requests that would fit right now.
         """
-        state, demand = self._replicated.state, plan.demand
-        if request.feature not in state.table.features:
-            return _UNLIMITED
-        if plan.kind is GrantKind.BOOKED:
-            entry = self._steps.find_booked_entry(request)
-            if entry and entry not in state.kept:  # The booking has not begun.
-                return QuotaCheckResult((entry,), (entry, request.count), WaitReason.BOOKING)
-            demand, old_ids = self._steps.find_demand(request, entry) if entry else None, [entry]
-        else:
-            old_ids = [plan.checkout.id] if plan.checkout else []
+        demand = self._find_demand(request, plan)
         if demand is None:
+            if plan.kind is GrantKind.BOOKED and (entry := self._steps.find_booked_entry(request)):
+                # The booking has not begun.
+                return QuotaCheckResult((entry,), (entry, request.count), WaitReason.BOOKING)
             return _UNLIMITED
-        if plan.freed < 0:
-            request = structs.replace(request, count=request.count - plan.freed)
-        quotas = self._list_quotas(request, demand, old_ids)
+        quotas = self._name_quotas(request, plan, demand, self._list_replaced_ids(request, plan))
         reserved = quotas.pop(_RESERVED, None)
         for name, quota in quotas.items():
             if quota.is_short:
@@ -100,14 +105,20 @@ class QuotaChecker:
                     (name, quota.needed, "excess") if plan.is_over_quota else (name, quota.needed)
                 )
                 return QuotaCheckResult((name,), blocker, _wait_reason(quota), quota.kind in _CAPS)
+        may_pass = overtakes or reserved is not None or plan.kind is GrantKind.BOOKED
         for name, quota in quotas.items():
-            seats = quota.needed
-            if seats > 0 and seats + self._seats_ahead(name, order, quota.room) > quota.room:
+            if not self._quota_waiters.has_waiters(name):
+                continue
+            seats, largest = (
+                quota.needed,
+                quota.room if may_pass else _largest_waiter(quota, demand),
+            )
+            if seats > 0 and seats + self._seats_ahead(name, order, largest) > quota.room:
                 # The earlier request may turn out to be blocked, so keep this request's position on
                 # its other quotas.
                 kept = [each for each in quotas if each != name and each in awaited]
                 return QuotaCheckResult(
-                    (name, *kept), (name, seats, *kept), is_at_cap=quota.kind in _CAPS
+                    (name, *kept), (name, seats, may_pass, *kept), is_at_cap=quota.kind in _CAPS
                 )
         if reserved is None or (reserved.needed <= 0 and not reserved.is_short):
             return QuotaCheckResult(tuple(quotas))
@@ -118,23 +129,86 @@ class QuotaChecker:
         """Return whether an earlier request is waiting on any of the checked quotas."""
         return any(self._quota_waiters.seats_ahead(quota, order) for quota in quota_check.quotas)
 
+    def find_denial(self, request: SeatRequest, plan: GrantPlan) -> Problem | None:
+        """Return a denial if a quota or the job's booking has no room, whoever else is waiting."""
+        if plan.kind is GrantKind.BOOKED and (
+            denial := self._steps.check_availability(request, request.booking or "")
+        ):
+            return denial
+        if (demand := self._find_demand(request, plan)) is None:
+            return None
+        quotas = self._list_quotas(request, plan, demand, self._list_replaced_ids(request, plan))
+        if (short := next((each for each in quotas if each.is_short), None)) is None:
+            return None
+        if short.kind in (*_COMMON_TO_PARTS, QuotaKind.TERMS) and short.needed > request.count:
+            includes = tuple(part.asked for part, _ in plan.earlier)
+            request = structs.replace(request, count=short.needed, includes=includes)
+        return self._claimer.denials.explain(request, demand, short)
+
+    def _find_demand(self, request: SeatRequest, plan: GrantPlan) -> QuotaDemand | None:
+        state = self._replicated.state
+        if request.feature not in state.table.features:
+            return None
+        if plan.kind is not GrantKind.BOOKED:
+            return plan.demand
+        entry = self._steps.find_booked_entry(request)
+        return self._steps.find_demand(request, entry) if entry in state.kept else None
+
+    def _list_replaced_ids(self, request: SeatRequest, plan: GrantPlan) -> list[str]:
+        is_step = plan.kind is GrantKind.BOOKED
+        return [self._steps.find_booked_entry(request)] if is_step else plan.list_replaced_ids()
+
     def _list_quotas(
-        self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str]
+        self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, old_ids: Sequence[str]
+    ) -> list[Quota]:
+        """Return a part's quotas. Their need includes what the earlier parts are about to claim."""
+        state, build_claim = self._replicated.state, self._claimer.build_claim
+        quotas = list(iter_quotas(state, build_claim(request, demand, old_ids)))
+        for part, its_plan in plan.earlier:
+            its_demand, its_ids = (
+                self._find_demand(part, its_plan),
+                self._list_replaced_ids(part, its_plan),
+            )
+            has_step = GrantKind.BOOKED in (plan.kind, its_plan.kind)
+            # Booked seats are counted already, and only steps of the same entry compete for them.
+            if its_demand and not (has_step and its_ids != self._list_replaced_ids(request, plan)):
+                quotas = self._add_claim(quotas, demand, build_claim(part, its_demand, its_ids))
+        return quotas
+
+    def _add_claim(self, quotas: list[Quota], demand: QuotaDemand, claim: TakeRight) -> list[Quota]:
+        """Return the quotas of `demand`, with the seats that another claim takes of each."""
+        state = self._replicated.state
+        taken = {(QuotaKind.LIMIT, key): claim.count for key in claim.keys}
+        for quota in iter_quotas(state, claim):
+            if quota.kind in _COMMON_TO_PARTS:
+                taken[quota.kind, quota.key] = quota.needed
+        if demand.terms is not None and claim.terms is not None:
+            seats = state.table.features[claim.feature]
+            free = list_free_terms(state, count_others(state, claim), seats, claim)
+            chosen = choose_terms(free, claim.count, proved=claim.proofs is not None)
+            taken[QuotaKind.TERMS, ""] = sum(n for key, n in chosen if key in demand.terms.eligible)
+        return [
+            each._replace(needed=each.needed + taken.get((each.kind, each.key), 0))
+            for each in quotas
+        ]
+
+    def _name_quotas(
+        self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, old_ids: Sequence[str]
     ) -> dict[str, Quota]:
         """Return a request's quotas, by the names under which requests wait for them.
 
         What the replaced claims free is taken off both the room and the need, because a request
         does not queue behind others for seats that it already has.
         """
-        state, found = self._replicated.state, dict[str, Quota]()
-        for quota in iter_quotas(state, self._claimer.build_claim(request, demand, old_ids)):
+        found: dict[str, Quota] = {}
+        for quota in self._list_quotas(request, plan, demand, old_ids):
             known = found.get(name := _name_quota(request.feature, demand, quota))
             is_units = quota.kind is QuotaKind.BOOKED_UNITS  # Steps wait with their units.
             if known is None or (
                 not known.is_short and (is_units or quota.is_short or quota.room < known.room)
             ):
                 found[name] = quota
-        for name, alone in self._list_quotas(request, demand, ()).items() if old_ids else ():
+        for name, alone in self._name_quotas(request, plan, demand, ()).items() if old_ids else ():
             if name in found:
                 quota = found[name]
                 needed = quota.needed - (quota.room - alone.room)
@@ -160,7 +234,7 @@ class QuotaChecker:
         count, in_service = quota.needed, quota.most
         own, common = next(key for key, _ in reserved if key in demand.keys), reserved[-1][0]
         all_idle = QuotaState().idle_reserved_seats(in_service, in_service, reserved)
-        if request.count > in_service - sum(all_idle.values()) + all_idle[own]:
+        if max(count, request.count) > in_service - sum(all_idle.values()) + all_idle[own]:
             return QuotaCheckResult(
                 (), (own, request.count), WaitReason.RESERVATION
             )  # It never fits.
@@ -175,6 +249,14 @@ class QuotaChecker:
         unused = in_service - sum(rights.counts.get(key, 0) for key, _ in reserved)
         reason = WaitReason.RESERVATION if count <= unused and quota.is_short else WaitReason.SEATS
         return QuotaCheckResult(tuple(names), (own, count, overtakes), reason)
+
+
+def _largest_waiter(quota: Quota, demand: QuotaDemand) -> int:
+    """Return the size of the largest earlier request that later ones must leave room for."""
+    if quota.kind is QuotaKind.TERMS and (terms := demand.terms) is not None:
+        sold = [each for each in terms.provable or terms.licensed if each[0] in terms.eligible]
+        return count_choosable_seats(sold, proved=bool(terms.provable))
+    return quota.most if quota.kind is QuotaKind.PROOFS else quota.room
 
 
 def _name_quota(feature: str, demand: QuotaDemand, quota: Quota) -> str:

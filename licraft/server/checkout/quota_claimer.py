@@ -255,7 +255,7 @@ class QuotaClaimer:
         self,
         request: SeatRequest,
         demand: QuotaDemand,
-        old: LedgerCheckout | None,
+        old_ids: Sequence[str],
         *,
         may_share: bool,
     ) -> CommandEffect | Problem:
@@ -264,7 +264,7 @@ class QuotaClaimer:
         The effect is DONE on success, REFUSED if a quota is full, and NONE if the claim cannot be
         decided yet.
 
-        `old` is a checkout that will end when this one is granted, so its seats count as available.
+        The checkouts `old_ids` end when this one is granted, so their seats count as available.
         If `may_share` is true, the claim may be a share. For a leveled request, the caller must
         have set its seats aside, and this method takes them over.
         """
@@ -284,7 +284,7 @@ class QuotaClaimer:
                 queue = self._grants.queue(request.feature)
                 self._grants.end_set_aside(queue, request.count, self._grants.incarnation)
             return CommandEffect.NONE  # The limits would be computed from incomplete counts.
-        command = self.build_claim(request, demand, [old.id] if old else ())
+        command = self.build_claim(request, demand, old_ids)
         return await (self._join_group(command) if is_leveled else self._commit(command))
 
     async def _join_group(self, command: TakeRight) -> CommandEffect | Problem:

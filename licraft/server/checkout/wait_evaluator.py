@@ -67,9 +67,7 @@ class WaitEvaluator:
         self._rules = rules
         self._steps = steps
         self._modes = modes
-        self._quotas = QuotaChecker(
-            context.replicated, grants.waiting.quota_waiters, steps, claimer
-        )
+        self.quotas = QuotaChecker(context.replicated, grants.waiting.quota_waiters, steps, claimer)
 
     def evaluate(self, attempt: AcquireAttempt) -> WaitCondition | None:
         """Return what a checkout request must wait for, such as free seats or opening hours.
@@ -128,24 +126,24 @@ class WaitEvaluator:
             return request, GrantPlan(GrantKind.TRY_OFFERS, new_user=plan.new_user)
         if offers := self._untried_offers(attempt, plan):
             return request, GrantPlan(GrantKind.TRY_OFFERS, offers=offers, new_user=plan.new_user)
-        return (
-            self._add_earlier_parts(request, plan, earlier) if plan.needs_seats else (request, plan)
-        )
+        return self._add_earlier_parts(request, plan, earlier)
 
     def _add_earlier_parts(
         self, request: SeatRequest, plan: GrantPlan, earlier: GrantPlans
     ) -> tuple[SeatRequest, GrantPlan] | Denied:
         """Allow for the parts that are paid with the same feature, and deny what can never fit."""
-        total, claimed = request.count, 0
-        for other, other_plan in earlier:
-            if other.feature == request.feature and other_plan.needs_seats:
-                total += other.count
-                claimed += other.count if other_plan.demand else 0
-        if total > self._admission.count_obtainable_seats(request.feature):
-            needed = list_needed_seats([*earlier, (request, plan)])
-            whole = next(each for each in needed if each.feature == request.feature)
-            return Denied(whole, self._admission.build_denial(DenialCode.NO_SEATS, whole))
-        return request, replace(plan, freed=plan.freed - claimed) if claimed else plan
+        rivals = [
+            each
+            for each in earlier
+            if each[0].feature == request.feature and each[1].kind is not GrantKind.TRY_OFFERS
+        ]
+        if rivals:
+            plan = replace(plan, earlier=tuple(rivals))
+        if plan.needs_seats:
+            whole = _add_up_parts(request, plan)
+            if whole.count > self._admission.count_obtainable_seats(request.feature):
+                return Denied(whole, self._admission.build_denial(DenialCode.NO_SEATS, whole))
+        return request, plan
 
     def _assign_checkout_id(self, request: SeatRequest, attempt: AcquireAttempt) -> SeatRequest:
         """Return the request with the id that its checkout would get if it were granted now."""
@@ -193,7 +191,8 @@ class WaitEvaluator:
             if request.product is not None:
                 attempt.track_cap(request.asked.feature, quota_check.is_at_cap, self._context.now())
             if quota_check.blocker is not None:
-                return self._build_wait_condition(attempt, plans, request, quota_check)
+                whole = _add_up_parts(request, plan)
+                return self._build_wait_condition(attempt, plans, whole, quota_check)
         needed = list_needed_seats(plans)
         if not needed:
             return None
@@ -236,7 +235,7 @@ class WaitEvaluator:
     ) -> QuotaCheckResult:
         """Check the quotas for one feature of a request, given its position in the queue."""
         order, claimed = self.queue_order(waiter, request), waiter.condition.quotas
-        return self._quotas.check(
+        return self.quotas.check(
             request, plan, order, claimed, overtakes=self._may_overtake_in_queue(request)
         )
 
@@ -244,7 +243,7 @@ class WaitEvaluator:
         self, waiter: Waiter, request: SeatRequest, quota_check: QuotaCheckResult
     ) -> bool:
         """Return whether an earlier request is waiting on the quota that blocks this one."""
-        return self._quotas.has_earlier_waiter(quota_check, self.queue_order(waiter, request))
+        return self.quotas.has_earlier_waiter(quota_check, self.queue_order(waiter, request))
 
     def is_short_of_seats(self, waiter: Waiter, request: SeatRequest) -> bool:
         """Return whether this server has too few seats, or owes them to an earlier request."""
@@ -339,6 +338,13 @@ def list_needed_seats(plans: GrantPlans) -> list[SeatRequest]:
             other = needed.get(request.feature)
             needed[request.feature] = _add_requests(other, request) if other else request
     return list(needed.values())
+
+
+def _add_up_parts(request: SeatRequest, plan: GrantPlan) -> SeatRequest:
+    """Return a request for the seats of a part and of the earlier ones with the same feature."""
+    if not (plan.earlier and plan.needs_seats):
+        return request
+    return list_needed_seats([*plan.earlier, (request, plan)])[0]
 
 
 def _add_requests(earlier: SeatRequest, request: SeatRequest) -> SeatRequest:

@@ -47,10 +47,14 @@ class QuotaWaiterRegistry:
         self._replicated = replicated
         self._waiters: dict[str, dict[int, list[Waiter]]] = {}
         """Sorted lists of waiting requests, by quota name and then by seat count."""
+        self._ways: dict[int, list[Waiter]] = {}
+        """The registered ways of the requests that have alternatives, by their serial."""
         self.changed: dict[str, None] = {}
 
     def add(self, waiter: Waiter) -> None:
         """Register a waiting request with each quota in its wait condition."""
+        if waiter.entry.has_alternatives:
+            self._ways.setdefault(waiter.entry.serial, []).append(waiter)
         for quota in waiter.condition.quotas:
             size = waiter.condition.seats_of(quota)
             insert_sorted(self._waiters.setdefault(quota, {}).setdefault(size, []), waiter)
@@ -58,6 +62,10 @@ class QuotaWaiterRegistry:
 
     def remove(self, waiter: Waiter) -> None:
         """Undo `add` for a waiting request."""
+        if waiter in (ways := self._ways.get(waiter.entry.serial, [])):
+            ways.remove(waiter)
+            if not ways:
+                del self._ways[waiter.entry.serial]
         for quota in waiter.condition.quotas:
             by_size, size = self._waiters[quota], waiter.condition.seats_of(quota)
             remove_sorted(by_size[size], waiter)
@@ -95,6 +103,9 @@ class QuotaWaiterRegistry:
         sizes = [
             (size, count_ahead(line, order)) for size, line in self._waiters.get(quota, {}).items()
         ]
+        for way in self._ways.get(order[2], ()):  # A request is never behind itself.
+            if way.order < order and quota in way.condition.quotas:
+                sizes.append((way.condition.seats_of(quota), -1))
         for server in self._replicated.state.servers.values():
             if server.name != self._server and server.may_grant:
                 # Equal queue keys are ordered by server name, as for borrows.
