@@ -290,7 +290,7 @@ def received_and_not_renewed(
     id: str,
     count: int,
     client: ClientIdentity,
-    details: TokenDetails = (),
+    details: TokenDetails | None = None,
     since_s: float = 0.0,
     product: Product | None = None,
 ):

@@ -213,7 +213,7 @@ class AcquireAttempt:
         )
 
     def grant(
-        self, request: SeatRequest, details: TokenDetails, waited_s: float, at_cap: bool
+        self, request: SeatRequest, details: TokenDetails | None, waited_s: float, at_cap: bool
     ) -> LedgerCheckout:
         """Grant `request` the seats that `set_aside` has held for it."""
         self.hand_over_seats(request)

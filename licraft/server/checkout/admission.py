@@ -12,6 +12,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from licraft.server.checkout.policy_evaluator import ANONYMOUS_CLIENT
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
@@ -48,8 +49,6 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import (
     CheckoutTerm,
     TokenDetails,
-    build_details,
-    request_details,
 )
 from licraft.server.seats.tokens import decode_trusted_token
 
@@ -393,10 +392,10 @@ class AdmissionController:
         term: CheckoutTerm | None,
         options: AdmissionOptions,
         claim_id: str = "",
-    ) -> TokenDetails:
+    ) -> TokenDetails | None:
         """Return the request's project, display, version, time limit and terms for its token.
 
-        Return () if no license or policy rule will need them in the checkout token. `term` is the
+        Return None if no license or policy rule will need them in the checkout token. `term` is the
         time limit inherited from a checkout that this request replaces, and `claim_id` names the
         request's quota claim, if it has one.
         """
@@ -423,10 +422,10 @@ class AdmissionController:
                 feature, request.client, product
             )
         elif not key and len(seats.versions) < 2 and product is None:
-            return ()
-        return build_details(
-            request_details(request.client, request.version), term, key, is_proved, product
-        )
+            return None
+        who = request.client or ANONYMOUS_CLIENT
+        project, display, needs = who.project or "", who.display or "", request.version or None
+        return TokenDetails(project, display, needs, term, key, is_proved, product)
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""

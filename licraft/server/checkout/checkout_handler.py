@@ -180,7 +180,7 @@ class CheckoutHandler:
     ) -> Authorization | None:
         """Grant a request that needs only unused seats, or return None if it has to wait."""
         queue = self._grants.queue(request.feature)
-        granted = self._grants.try_grant(queue, id, request.count, client, ())
+        granted = self._grants.try_grant(queue, id, request.count, client, None)
         if granted is None:
             return None
         self._borrower.borrow_if_needed(queue)

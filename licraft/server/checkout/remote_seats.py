@@ -17,6 +17,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec import structs
 
+from licraft.schema.checkouts import ClientInfo
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.commands import OfferSeats
@@ -48,7 +49,7 @@ from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.reusable_seat_offers import SeatOffer
-from licraft.server.seats.token_fields import CheckoutTerm, build_details, request_details
+from licraft.server.seats.token_fields import CheckoutTerm, TokenDetails
 from licraft.server.seats.tokens import decode_trusted_token
 
 _RPC_TIMEOUT_S = 0.5
@@ -232,10 +233,8 @@ class RemoteSeatBroker:
     ) -> _JoinSharedSeatRequest:
         names = self._modes.sharing.sharing_attributes(request.feature, request.client)
         term = term or self._modes.time_limits.new_checkout_term(request.feature, request.client)
-        details, wanted = (
-            request_details(request.client, request.version),
-            filter_for_request(request),
-        )
+        who, wanted = request.client or ClientInfo(), filter_for_request(request)
+        details = who.project or "", who.display or "", wanted.version
         return _JoinSharedSeatRequest(
             group,
             request.feature,
@@ -297,7 +296,7 @@ class RemoteSeatBroker:
                 shared=StoredCheckout(seat.id, feature, seat.count, "", seat.granted_at_s)
             )
         if seat is not None:
-            details = build_details(join.details, join.term)
+            details = TokenDetails(*join.details, join.term)
             return _SharedSeatResponse(shared=sharing.join(seat, join.client, details))
         lingering = self._modes.lingering.find_lingering_checkout(
             feature, join.count, join.client, wanted, join.product

@@ -244,7 +244,7 @@ class SharedSeatManager:
         return is_covered and share_limit(rule) <= share_limit(options)
 
     def join(
-        self, checkout: LedgerCheckout, client: ClientIdentity, details: TokenDetails
+        self, checkout: LedgerCheckout, client: ClientIdentity, details: TokenDetails | None
     ) -> StoredCheckout:
         """Add a client to a shared checkout, and return the checkout with that client's own token.
 
@@ -417,7 +417,7 @@ class SharedSeatManager:
                 del self._checkout_id_by_token[token]
 
     def _issue_sharer_token(
-        self, checkout: LedgerCheckout, client: ClientIdentity, details: TokenDetails, number: int
+        self, checkout: LedgerCheckout, client: ClientIdentity, details: TokenDetails | None, number: int
     ) -> str:
         """Issue a token for one more client of the checkout, or "" if `share_limit` is reached."""
         sharers = self.sharers.setdefault(checkout.id, _Sharers(all_known=False))
@@ -429,8 +429,7 @@ class SharedSeatManager:
         host = checkout.client.host if "host" in kinds else host
         owner = decode_trusted_token(checkout.token)
         if details and owner.license_terms:
-            term = details[3] if len(details) > 3 else None
-            details = build_details(details[:3], term, owner.license_terms, owner.is_proved)
+            details = structs.replace(details, license_terms=owner.license_terms, is_proved=owner.is_proved)
         token = self._grants.token_issuer.issue(
             checkout.id,
             checkout.feature,

@@ -43,7 +43,7 @@ class _PendingHandover:
     """
 
     command: Claim
-    details: TokenDetails
+    details: TokenDetails | None
     result: asyncio.Future[CheckoutMoved]
     requested_s: float
 
@@ -70,7 +70,7 @@ class CheckoutMover:
         self._proposer = proposer
         self._grant_times = grant_times
         self._pending_handovers: dict[str, _PendingHandover] = {}
-        self._adoptions: dict[str, tuple[asyncio.Future[CommandOutcome], TokenDetails]] = {}
+        self._adoptions: dict[str, tuple[asyncio.Future[CommandOutcome], TokenDetails | None]] = {}
         self._burst_window = IntervalTimer(1.0)
         self._moves_in_window = 0
         # Moves applied from the log before this process is up and has a ledger; the log index up to
@@ -231,7 +231,7 @@ class CheckoutMover:
             self._pending_handovers.pop(event.id, None)
             if event.has_moved:
                 adopted = self._adoptions.get(event.id)
-                details = claim.details if claim else adopted[1] if adopted else ()
+                details = claim.details if claim else adopted[1] if adopted else None
                 self._receive_checkout(event, details)
                 grants.advance_checkout_move_index(index)
             if claim is not None and not claim.result.done():
@@ -241,7 +241,7 @@ class CheckoutMover:
             if not event.adopted:
                 grants.advance_checkout_move_index(index)
 
-    def _receive_checkout(self, event: CheckoutMoved, details: TokenDetails) -> None:
+    def _receive_checkout(self, event: CheckoutMoved, details: TokenDetails | None) -> None:
         since_s = self._grant_times.pop(event.id)
         self._grants.receive_checkout(
             event.feature, event.id, event.count, event.client, details, since_s, event.product
@@ -312,7 +312,7 @@ class CheckoutMover:
         """
         for event in self._buffered_moves if recalled else ():
             if event.server == self._server:
-                self._receive_checkout(event, ())
+                self._receive_checkout(event, None)
             else:
                 self._grants.complete_handover(event.id)
         for id in adopted:

@@ -31,7 +31,7 @@ from licraft.server.seats.feature_queue import FeatureQueue
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
 from licraft.server.seats.ledger_messages import LendableSeats
-from licraft.server.seats.token_fields import TokenDetails, build_details
+from licraft.server.seats.token_fields import TokenDetails
 from licraft.server.seats.tokens import TokenIssuer
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.wait_queue import WaitQueue
@@ -214,7 +214,7 @@ class GrantManager:
         id: str,
         count: int,
         client: ClientIdentity,
-        details: TokenDetails = (),
+        details: TokenDetails | None = None,
     ) -> LedgerCheckout | None:
         """Grant a request now, or return None if others are waiting or too few seats are unused."""
         is_short = count and (queue.ready or count > self.grantable_seats(queue))
@@ -230,7 +230,7 @@ class GrantManager:
         id: str,
         count: int,
         client: ClientIdentity,
-        details: TokenDetails,
+        details: TokenDetails | None,
         waited_s: float,
         at_cap: bool = False,
     ) -> LedgerCheckout:
@@ -249,7 +249,7 @@ class GrantManager:
         id: str,
         count: int,
         client: ClientIdentity,
-        details: TokenDetails,
+        details: TokenDetails | None,
     ) -> LedgerCheckout:
         """Replace `old` with a checkout of the same number of seats or fewer.
 
@@ -301,7 +301,12 @@ class GrantManager:
         return next((each for each in queue.overtaking if each.count <= unused), None)
 
     def grant(
-        self, feature: str, id: str, count: int, client: ClientIdentity, details: TokenDetails = ()
+        self,
+        feature: str,
+        id: str,
+        count: int,
+        client: ClientIdentity,
+        details: TokenDetails | None = None,
     ) -> LedgerCheckout:
         """Issue a token and add a new checkout to the ledger.
 
@@ -309,7 +314,7 @@ class GrantManager:
         """
         start = self.incarnation
         token = self.token_issuer.issue(id, feature, count, self._server, start, client, details)
-        product = details[6] if len(details) > 6 else None
+        product = None if details is None else details.product
         return self.add_to_ledger(feature, id, count, client, token, 0.0, product)
 
     def add_to_ledger(
@@ -522,7 +527,7 @@ class GrantManager:
         id: str,
         count: int,
         client: ClientIdentity,
-        details: TokenDetails = (),
+        details: TokenDetails | None = None,
         since_s: float = 0.0,
         product: Product | None = None,
     ) -> None:
@@ -545,11 +550,9 @@ class GrantManager:
         claim = self.state.rights.held.get(id) if is_step_checkout(id) and not details else None
         if claim is not None:  # A job step that loses its seats must get the same kind again.
             terms = claim.terms[0][0] if claim.terms else ""
-            details = build_details(
-                ("", "", claim.version or None), None, terms, claim.proved, product
-            )
-        elif product is not None and len(details) <= 6:
-            details = build_details(("", "", None), None, product=product)
+            details = TokenDetails("", "", claim.version or None, None, terms, claim.proved, product)
+        elif product is not None and (details is None or details.product is None):
+            details = TokenDetails(product=product)
         if known is not None:
             id = derive_unused_id(self.ledger, id, client)
         self.tombstones.mark_reacquired(id, client)

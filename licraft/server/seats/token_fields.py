@@ -23,14 +23,16 @@ class CheckoutTerm(msgspec.Struct, array_like=True, frozen=True, gc=False):
     warn_s: float = 0.0
 
 
-TokenDetails = (
-    tuple[()]
-    | tuple[str, str, str | None]
-    | tuple[str, str, str | None, CheckoutTerm]
-    | tuple[str, str, str | None, CheckoutTerm | None, str, bool]
-    | tuple[str, str, str | None, CheckoutTerm | None, str, bool, Product]
-)
-"""The optional fields of a token, from `TokenFields.project` on. Unneeded ones are omitted."""
+class TokenDetails(msgspec.Struct, frozen=True, gc=False):
+    """The optional fields of a token (see `TokenFields`). A plain checkout's token has none."""
+
+    project: str = ""
+    display: str = ""
+    needs: str | None = None
+    term: CheckoutTerm | None = None
+    license_terms: str = ""
+    is_proved: bool = False
+    product: Product | None = None
 
 
 def client_fields(info: ClientInfo | None) -> ClientIdentity:
@@ -38,27 +40,6 @@ def client_fields(info: ClientInfo | None) -> ClientIdentity:
     if info is None:
         return NOBODY
     return ClientIdentity(info.id, info.user, info.host, info.pid, info.app)
-
-
-def request_details(client: ClientInfo | None, version: str | None) -> tuple[str, str, str | None]:
-    """Return a request's project, display and required version, for its token."""
-    who = client or ClientInfo()
-    return who.project or "", who.display or "", version or None
-
-
-def build_details(
-    details: tuple[str, str, str | None],
-    term: CheckoutTerm | None,
-    license_terms: str = "",
-    is_proved: bool = False,
-    product: Product | None = None,
-) -> TokenDetails:
-    """Append a checkout's time limit, license terms and product, if any, to its token's details."""
-    if product is not None:
-        return (*details, term, license_terms, is_proved, product)
-    if license_terms:
-        return (*details, term, license_terms, is_proved)
-    return details if term is None else (*details, term)
 
 
 class TokenFields(msgspec.Struct, array_like=True, gc=False):
@@ -101,9 +82,16 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
         return ClientInfo(*self.client, self.project, self.display)
 
     @property
-    def details(self) -> TokenDetails:
-        """The checkout token's optional fields, such as project, display and version."""
-        details = self.project, self.display, self.needs
+    def details(self) -> TokenDetails | None:
+        """The token's optional fields, or None if it has none."""
         if self.needs == "":
-            return ()
-        return build_details(details, self.term, self.license_terms, self.is_proved, self.product)
+            return None
+        return TokenDetails(
+            self.project,
+            self.display,
+            self.needs,
+            self.term,
+            self.license_terms,
+            self.is_proved,
+            self.product,
+        )

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 import msgspec
+from msgspec.structs import astuple
 
 from licraft.core.client_identity import ClientIdentity
 from licraft.server.seats.token_fields import TokenDetails, TokenFields
@@ -33,6 +34,14 @@ def decode_trusted_token(token: str) -> TokenFields:
     return _decode(a2b_base64(token.encode().translate(_STANDARD) + b"==")[_MAC_BYTES:])
 
 
+def _list_details(details: TokenDetails) -> tuple[object, ...]:
+    """Return a token's optional fields in their order, without the unused ones at the end."""
+    values = astuple(details)
+    if details.product is not None:
+        return values
+    return values[: 6 if details.license_terms else 3 if details.term is None else 4]
+
+
 class TokenIssuer:
     """Issues and verifies the checkout tokens of one pool."""
 
@@ -50,12 +59,12 @@ class TokenIssuer:
         server: str,
         incarnation: int,
         client: ClientIdentity,
-        details: TokenDetails = (),
+        details: TokenDetails | None = None,
     ) -> str:
         """Return an authenticated, URL-safe token for a checkout."""
         # These are the fields of TokenFields, in their order.
         fields = (_VERSION, id, feature, count, server, incarnation, client)
-        body = self._encode((*fields, *details) if details else fields)
+        body = self._encode(fields if details is None else (*fields, *_list_details(details)))
         data = b2a_base64(self._compute_mac(body) + body, newline=False)
         return data.translate(_URL_SAFE, b"=").decode("ascii")
 
