@@ -358,6 +358,8 @@ class HandOver(Command):
     revoked: bool = False
     since_s: float = field(default=0.0, metadata=added_in_version(3))
     product: Product | None = field(default=None, metadata=added_in_version(4))
+    sharers: tuple[str, ...] = field(default=(), metadata=added_in_version(5))
+    """If the checkout is shared and `issuer` knows all of its clients: their tokens."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -115,6 +115,8 @@ class CheckoutMoved:
     since_s: float = 0.0
     """The original grant time (wall clock), or 0 if `issuer` did not report it."""
     product: Product | None = None
+    sharers: tuple[str, ...] = ()
+    """See `HandOver.sharers`."""
 
     @property
     def has_moved(self) -> bool:

@@ -80,6 +80,7 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_file import LedgerFile
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.lender import Lender
+from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.tombstones import Tombstones
 from licraft.server.seats.waiters import Waiter
 from licraft.server.sites.availability import RemoteSeatEstimator, TakenSeatCounter
@@ -139,7 +140,10 @@ class SeatComponents:
         self.borrower = Borrower(context, grants)
         self.ledger_sync = LedgerSync(context, grants)
         self.grant_times = PeerGrantTimes(events)
-        self.moves = CheckoutMover(name, grants, lease, context.proposer, clock, self.grant_times)
+        self.rosters = SharerRosters(grants, self.ledger_file, clock)
+        self.moves = CheckoutMover(
+            name, grants, lease, context.proposer, clock, self.grant_times, self.rosters
+        )
 
 
 class ClientComponents:
@@ -179,7 +183,9 @@ class ClientComponents:
         grants.before_handover = quotas.claim_before_handover
         moves.may_move = quotas.can_compute_claims
         moves.before_adoption = quotas.claim_before_adoption
-        self.seat_modes = seat_modes = SeatModes(context, grants, rules, license_manager, codes)
+        self.seat_modes = seat_modes = SeatModes(
+            context, grants, seats.rosters, rules, license_manager, codes, quotas
+        )
         self.admission = admission = AdmissionController(
             replicated,
             grants,
@@ -251,6 +257,7 @@ class ClientComponents:
             proofs,
             direct_claims,
             heartbeat_checkin.checkin,
+            seat_modes.sharing,
         )
         self.checkouts = checkouts = CheckoutHandler(
             replicated,

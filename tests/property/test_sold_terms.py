@@ -26,7 +26,7 @@ from licraft.schema.policies import PolicyRequest
 from licraft.schema.pool import PoolSettings
 from licraft.schema.problems import Problem
 from licraft.server.checkout import license_proofs
-from licraft.server.checkout.sharing import SharedSeatManager
+from licraft.server.checkout.shared_claims import SharedClaims
 from licraft.server.license.code_selection import CodeSelector
 from licraft.testing import InProcessPool, run_virtual
 
@@ -303,7 +303,7 @@ MUTANTS = [
     ),
     Mutant(
         "any code decides about sharing",
-        {(SharedSeatManager, "_allows_sharing_rule"): lambda self, feature, options: True},
+        {(SharedClaims, "_allows_sharing_rule"): lambda self, feature, options: True},
     ),
     Mutant(
         "any code fits",

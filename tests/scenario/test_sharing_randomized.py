@@ -126,10 +126,7 @@ async def _renew_without_forwarding(self, server, heartbeat):
 
 
 def _assume_all_sharers_are_known(self, checkout):
-    if checkout.id not in self.sharers:
-        self.start_sharing(
-            checkout, self.original_client_info(decode_trusted_token(checkout.token))
-        )
+    self.rosters.open(checkout.id, [checkout.token], is_complete=True)
 
 
 MUTANTS = [
@@ -141,7 +138,7 @@ MUTANTS = [
     ),
     Mutant(
         "a server believes that it knows all programs of a seat that has moved",
-        {(SharedSeatManager, "refresh_sharing"): _assume_all_sharers_are_known},
+        {(SharedSeatManager, "inherit"): _assume_all_sharers_are_known},
         first_seed=13,
         killed_by="over-issued",
     ),

@@ -12,6 +12,7 @@ from hypothesis.strategies import DrawFn, SearchStrategy
 from licraft.core.allocation_table import PendingBorrow
 from licraft.core.apply import apply
 from licraft.core.borrow_types import BorrowingLimits, BorrowReason, LendLevel
+from licraft.core.claim_commands import RekeyClaim, RenameClaim
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.commands import (
     AddAdministrator,
@@ -232,7 +233,7 @@ any_command: dict[type[Command], SearchStrategy[Command]] = {
     OfferSeats: st.builds(OfferSeats),
     TakeRight: st.builds(TakeRight),
     NoteRights: st.builds(NoteRights),
-    EndRights: st.builds(EndRights),
+    **{kind: st.builds(kind) for kind in (EndRights, RenameClaim, RekeyClaim)},
     **{kind: st.builds(kind) for kind in (StageLdapChanges, SyncLdapGroups, FailLdapSync)},
     **{kind: st.builds(kind) for kind in (KeepSeats, ExtendKept, EndKept, PlanBooking)},
     **{kind: st.builds(kind) for kind in (KeepBooking, ChangeBooking, EndBooking)},

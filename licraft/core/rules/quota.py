@@ -113,11 +113,11 @@ def _find_unknown_quota(state: PoolState, claim: TakeRight) -> QuotaKind | None:
     if demand is not None and (
         is_outdated
         or (demand.cap is not None and seats.recounts_terms)
-        or (demand.claim.keys and _is_recounting(state))
+        or (demand.claim.keys and is_recounting(state))
     ):
         return QuotaKind.PRODUCT_LIMIT
     adds_keys = claim.keys and not (known and known.keys)
-    if claim.policy != state.rights.policy or (adds_keys and _is_recounting(state)):
+    if claim.policy != state.rights.policy or (adds_keys and is_recounting(state)):
         return QuotaKind.LIMIT
     if claim.version is not None and seats.uncounted is not None:
         return QuotaKind.VERSION
@@ -139,7 +139,8 @@ def _drop_counted_parts(command: TakeRight, known: QuotaClaim | None) -> TakeRig
     )
 
 
-def _is_recounting(state: PoolState) -> bool:
+def is_recounting(state: PoolState) -> bool:
+    """Return whether a working server has yet to report its checkouts for the counters."""
     return any(s.name not in state.rights.noted and s.is_active for s in state.servers.values())
 
 

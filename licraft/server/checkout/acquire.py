@@ -250,9 +250,7 @@ class SeatAcquirer:
             for group in attempt.offered_groups:
                 self._modes.offers.stop_expecting_seat(group)
             if not isinstance(done, Granted):
-                self.remote.release_shares(
-                    [got.checkout.token for got in attempt.remote_shares.values()]
-                )
+                self.remote.release_shares(attempt.remote_shares.values())
                 for id in attempt.booked_ids.values():
                     self._undelivered.abandon(id)
         if attempt.claimed_ids and not isinstance(done, Granted):
@@ -645,6 +643,9 @@ class SeatAcquirer:
         )
         if kind is GrantKind.TRY_OFFERS:
             return attempt.remote_shares[request.feature]
+        if kind is GrantKind.SHARE and checkout is not None:
+            join = self.remote.build_join_request(request, acquire_request)
+            return AcquiredCheckout(request, self._modes.sharing.join(checkout, join), kind)
         details, sharing = (
             self._admission.build_token_details(
                 request, acquire_request.term, acquire_request.options, id
@@ -660,10 +661,6 @@ class SeatAcquirer:
             checkout = self._grants.replace_checkout(
                 checkout, id, request.count, acquire_request.client, details
             )
-        elif kind is GrantKind.SHARE:
-            return AcquiredCheckout(
-                request, sharing.join(checkout, acquire_request.client, details), kind
-            )
         else:
             self._grants.renew(checkout)
             return AcquiredCheckout(
@@ -671,9 +668,8 @@ class SeatAcquirer:
                 checkout,
                 GrantKind.BOOKED if request.asked.feature in attempt.booked_ids else kind,
             )
-        if acquire_request.options.may_share:
-            # Other clients may still hold tokens for a reacquired checkout.
-            sharing.start_sharing(checkout, request.client, known=not acquire_request.is_failover)
+        if details is not None and details.sharer is not None:
+            sharing.start_sharing(checkout, request.client)
         self._borrower.borrow_if_needed(self._grants.queue(request.feature), acquire_request.reason)
         return AcquiredCheckout(request, checkout, kind)
 

@@ -12,7 +12,6 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from licraft.server.checkout.policy_evaluator import ANONYMOUS_CLIENT
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
@@ -34,23 +33,24 @@ from licraft.server.checkout.grant_plan import (
 )
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.named_users import find_place, is_first_use
-from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.policy_evaluator import ANONYMOUS_CLIENT, PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.product_quotas import describe_price, describe_shortage
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder, explain_borrowing_limit
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
+from licraft.server.checkout.shared_claims import NO_EXTENSION
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.license.code_selection import CodeRequest, CodeSelector, filter_for_request
 from licraft.server.license.manager import LicenseManager
-from licraft.server.seats.checkout_ownership import find_client_checkout, is_same_request
 from licraft.server.seats.grants import GrantManager
+from licraft.server.seats.reusable_seat_offers import UNADVERTISED, SeatOffer
+from licraft.server.seats.sharer_rosters import mark_of
 from licraft.server.seats.token_fields import (
     CheckoutTerm,
     TokenDetails,
 )
-from licraft.server.seats.tokens import decode_trusted_token
 
 
 class AdmissionController:
@@ -164,12 +164,10 @@ class AdmissionController:
         options: AdmissionOptions,
         claim_id: str,
     ) -> GrantPlan | Problem:
-        state, grants = self._replicated.state, self._grants
-        counted: CodeRequest = asked
         feature, product = asked.feature, ""
         if request is not None and request.product is not None:
-            counted, feature, product = request, request.feature, request.product.feature
-        seats = state.table.features.get(feature)
+            feature, product = request.feature, request.product.feature
+        seats = self._replicated.state.table.features.get(feature)
         if seats is None and self.pricing.is_product(feature):
             return self.pricing.explain_denial(asked)
         if product and not self._licenses.is_verified(product):
@@ -179,51 +177,89 @@ class AdmissionController:
         if step is not None and (entry := self._steps.find_booked_entry(step)):
             return self._admit_job_step(step, entry, client)
         if seats is None:
-            return self._responses.unknown_feature_error(feature, state)
-        denial = self._responses.check_license(seats, None if product else asked.version)
-        if denial is None and asked.options and not product:
-            denial = self._check_required_options(asked)
-        if denial is not None:
+            return self._responses.unknown_feature_error(feature, self._replicated.state)
+        if (denial := self._check_license(asked, seats, product)) is not None:
             return denial
-        if id and (grants.ledger.get(id) is not None or grants.has_moved_away(id)):
-            known = find_client_checkout(grants.ledger, id, client)
-            repeats = known is not None and is_same_request(
-                known, asked.feature, asked.count, client
-            )
-            return (
-                GrantPlan(GrantKind.ALREADY_GRANTED, known)
-                if repeats
-                else self._responses.duplicate_id_error()
-            )
-        if state.policy.number and not options.is_reacquiring:
-            at_s = options.policy_time_s
-            denial = (
-                self._rules.check_product_access(feature, product, asked.client, at_s)
-                if product
-                else self._rules.check_access(feature, asked.client, at_s)
-            )
-            if denial is not None:
-                return denial
-        is_special = (
-            options.instead_of
-            or options.code_filter
-            or self._has_license_quota(counted, seats)
-            or (request is not None and self._has_product_quota(request, seats))
-        )
-        if not is_special and self._modes.can_use_fast_path(feature):
-            demand = (
-                self._rules.quota_demand(feature, asked.client, product)
-                if state.rights.policy
-                else None
-            )
-            if demand is None or (
-                claim_id and self._claimer.has_claim(claim_id, (request or asked).count, demand)
-            ):
-                return FAST_PATH_PLAN
-            return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
+        if id and (repeated := self._plan_repeated(asked, client, id, options)) is not None:
+            return repeated
+        if (denial := self._check_policy(asked, feature, product, options)) is not None:
+            return denial
+        if self._is_plain(asked, request, seats, options):
+            return self._plan_plain(asked, request, feature, product, claim_id)
         return self._build_grant_plan(
             request or request_own_seats(asked), client, seats, options, claim_id
         )
+
+    def _check_license(
+        self, asked: CheckoutRequest, seats: FeatureSeats, product: str
+    ) -> Problem | None:
+        """Return a denial unless a code has the version and options."""
+        denial = self._responses.check_license(seats, None if product else asked.version)
+        if denial is None and asked.options and not product:
+            return self._check_required_options(asked)
+        return denial
+
+    def _plan_repeated(
+        self, asked: CheckoutRequest, client: ClientIdentity, id: str, options: AdmissionOptions
+    ) -> GrantPlan | Problem | None:
+        """Answer a request whose ID is in use, by itself or another. Return None if it is new."""
+        grants, sharing, lost = self._grants, self._modes.sharing, options.lost
+        is_taken = grants.ledger.get(id) is not None or grants.has_moved_away(id)
+        if not (is_taken or sharing.sharers):
+            return None
+        if lost is not None and (lost.sharer is not None or id in sharing.sharers):
+            id = mark_of(lost).request  # All clients of the lost seat have its ID.
+        known = sharing.find_repeated(id, asked.feature, asked.count, client)
+        if known is not None:
+            return GrantPlan(GrantKind.ALREADY_GRANTED, known)
+        if lost is None and sharing.has_left_seat(id, client):
+            return GrantPlan(GrantKind.TRY_OFFERS)  # The slow path gives it another ID.
+        return self._responses.duplicate_id_error() if is_taken else None
+
+    def _check_policy(
+        self, asked: CheckoutRequest, feature: str, product: str, options: AdmissionOptions
+    ) -> Problem | None:
+        if not self._replicated.state.policy.number or options.is_reacquiring:
+            return None
+        at_s = options.policy_time_s
+        if product:
+            return self._rules.check_product_access(feature, product, asked.client, at_s)
+        return self._rules.check_access(feature, asked.client, at_s)
+
+    def _is_plain(
+        self,
+        asked: CheckoutRequest,
+        request: SeatRequest | None,
+        seats: FeatureSeats,
+        options: AdmissionOptions,
+    ) -> bool:
+        """Return whether a request just takes unused seats, within the policy's quotas."""
+        if options.instead_of or options.code_filter is not None:
+            return False
+        if request is None or request.product is None:
+            has_quota = self._has_license_quota(asked, seats)
+        else:
+            has_quota = self._has_license_quota(request, seats) or self._has_product_quota(
+                request, seats
+            )
+        return not has_quota and self._modes.can_use_fast_path(seats.feature)
+
+    def _plan_plain(
+        self,
+        asked: CheckoutRequest,
+        request: SeatRequest | None,
+        feature: str,
+        product: str,
+        claim_id: str,
+    ) -> GrantPlan:
+        if not self._replicated.state.rights.policy:
+            return FAST_PATH_PLAN
+        demand = self._rules.quota_demand(feature, asked.client, product)
+        if demand is None or (
+            claim_id and self._claimer.has_claim(claim_id, (request or asked).count, demand)
+        ):
+            return FAST_PATH_PLAN
+        return GrantPlan(GrantKind.CLAIM_QUOTA, None, demand, True)
 
     def count_obtainable_seats(self, feature: str) -> int:
         """Return the most seats that are worth waiting for. A site can lease more than it has."""
@@ -318,16 +354,39 @@ class AdmissionController:
         claim_id: str,
     ) -> GrantPlan:
         """Decide how a request gets seats if it may share or reuse some, or needs a quota."""
+        sharing = self._modes.sharing
+        may_share = options.may_share and request.product is None
+        if not (may_share and sharing.sharing_attributes(request.feature, request.client)):
+            return self._plan_own_seats(request, client, seats, options, claim_id)
+        join = sharing.build_join_request(request, client, options)
+        found = sharing.find_joinable_seat(join)
+        if found is not None and found.extension is NO_EXTENSION:
+            return GrantPlan(GrantKind.SHARE, found.checkout)
+        offers = sharing.list_offers(join, options.instead_of)
+        if (
+            found is not None
+        ):  # Joining it takes a commit, for which the request waits as at a peer.
+            offers.insert(0, SeatOffer(self._grants.server, join.group, UNADVERTISED))
+        plan = self._plan_own_seats(request, client, seats, options, claim_id)
+        return replace(
+            plan,
+            groups=(join.group, *plan.groups),
+            offers=(*offers, *plan.offers),
+            share_group=join.group,
+        )
+
+    def _plan_own_seats(
+        self,
+        request: SeatRequest,
+        client: ClientIdentity,
+        seats: FeatureSeats,
+        options: AdmissionOptions,
+        claim_id: str,
+    ) -> GrantPlan:
+        """Plan a checkout of its own for a request, from unused seats or those that it replaces."""
         feature, instead_of, shares = request.feature, options.instead_of, options.may_share
         is_plain = self._modes.can_use_fast_path(feature)
-        share_group, wanted = "", options.code_filter or filter_for_request(request)
-        product = request.product
-        if not is_plain and shares and product is None:
-            sharing = self._modes.sharing
-            names = sharing.sharing_attributes(feature, request.client)
-            share_group = sharing.sharing_group(feature, request.count, names)
-            if (shared := sharing.find_joinable_checkout(share_group, names, wanted)) is not None:
-                return GrantPlan(GrantKind.SHARE, shared)
+        wanted, product = options.code_filter or filter_for_request(request), request.product
         old = self._find_old_checkout(request, client, options)
         fits = old is not None and old.feature == feature and old.count >= request.count
         if product is not None and product.is_leveled and request.count:
@@ -340,6 +399,8 @@ class AdmissionController:
             or product is not None
         )
         demand = self._claimer.required_claim(request, wanted, claim_id) if has_quota else None
+        if demand is not None and instead_of and old is None:
+            demand = self._modes.sharing.claims.credit_leaver(demand, instead_of)
         may_linger = takes and shares and not (is_plain or instead_of or seats.excess_seats)
         linger_group = (
             self._modes.lingering.linger_group(feature, request.client, product)
@@ -349,7 +410,7 @@ class AdmissionController:
         is_over_quota = bool(linger_group) and self._is_over_quota(request, demand)
         if is_over_quota:
             linger_group = ""
-        groups = tuple(group for group in (share_group, linger_group) if group)
+        groups = (linger_group,) if linger_group else ()
         if takes and demand is None and not groups:
             return TAKE_UNUSED_PLAN
         does = (
@@ -362,7 +423,7 @@ class AdmissionController:
         if does is GrantKind.TAKE_UNUSED and not takes:
             old = None
         offers = tuple(offer for group in groups for offer in self._modes.offers.peer_offers(group))
-        return GrantPlan(does, old, demand, takes, groups, offers, share_group, (), is_over_quota)
+        return GrantPlan(does, old, demand, takes, groups, offers, "", (), is_over_quota)
 
     def _is_over_quota(self, request: SeatRequest, demand: QuotaDemand | None) -> bool:
         """Return whether a quota is already exceeded, so that even lingering seats cannot help."""
@@ -381,7 +442,7 @@ class AdmissionController:
         if (
             old is None
             or is_step_checkout(old.id)
-            or self._modes.sharing.may_have_other_clients(old.id)
+            or self._modes.sharing.may_have_other_clients(old)
         ):
             return None
         return old
@@ -402,10 +463,6 @@ class AdmissionController:
         feature, wanted, product = request.feature, options.code_filter, request.product
         wants_proof = bool(request.nonce) if wanted is None else wanted.vendors is not None
         key, is_proved = "", False
-        if term is not None and options.instead_of:
-            replaced = decode_trusted_token(options.instead_of).requested[0]
-            if replaced != request.asked.feature:
-                term = None  # Another alternative was granted.
         if (lost := options.lost) is not None:
             key, is_proved = self.codes.terms_of(claim_id, lost), lost.is_proved
         elif wants_proof or feature in self._licenses.terms.different_options:
@@ -417,15 +474,15 @@ class AdmissionController:
             key = (claim_id and self.codes.terms_of(claim_id)) or selection.best_key
             is_proved = selection.provable is not None
         seats = self._replicated.state.table.features[feature]
-        if not self._modes.can_use_fast_path(feature):
-            term = term or self._modes.time_limits.new_checkout_term(
-                feature, request.client, product
-            )
+        mark = None
+        if not self._modes.can_use_fast_path(feature) or (lost is not None and lost.sharer):
+            term = self._modes.time_limits.term_for_request(request, term, options.instead_of)
+            mark = self._modes.sharing.make_mark(request, lost, key) if options.may_share else None
         elif not key and len(seats.versions) < 2 and product is None:
             return None
         who = request.client or ANONYMOUS_CLIENT
         project, display, needs = who.project or "", who.display or "", request.version or None
-        return TokenDetails(project, display, needs, term, key, is_proved, product)
+        return TokenDetails(project, display, needs, term, key, is_proved, product, mark)
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""

@@ -19,11 +19,11 @@ from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.consensus.rpc import Rpc, msgpack_codec
 from licraft.server.context import ServerContext
-from licraft.server.seats.checkout_ownership import find_client_checkout, locate_checkout
+from licraft.server.seats.checkout_ownership import locate_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.token_fields import TokenFields
-from licraft.server.seats.tokens import decode_trusted_token
+from licraft.server.seats.tombstones import EndState
 
 _RPC_TIMEOUT_S = 2.0
 _MOVE_TIMEOUT_S = 5.0
@@ -75,7 +75,6 @@ class CheckinProcessor:
         """
         if not is_step_checkout(checkout.id):
             if self._modes.sharing.remove_client(checkout, token):
-                self._invalidate_token(checkout, token)
                 return
             if self._modes.lingering.start_lingering(checkout):
                 return
@@ -87,23 +86,8 @@ class CheckinProcessor:
         Return False if other clients still share the checkout.
         """
         if self._modes.sharing.remove_client(checkout, token):
-            self._invalidate_token(checkout, token)
             return False
         return self._grants.revoke(checkout.id)
-
-    def _invalidate_token(self, a: LedgerCheckout, token: str) -> None:
-        """Invalidate one client's token while other clients keep using the shared checkout."""
-        grants = self._grants
-        grants.tombstones.mark_permanently_ended(token)
-        if a.token == token:
-            name, details = self._context.name, decode_trusted_token(token).details
-            ownerless_token = grants.token_issuer.issue(
-                a.id, a.feature, a.count, name, 0, a.client, details
-            )
-            grants.ledger.remove(a.id)
-            grants.add_to_ledger(
-                a.feature, a.id, a.count, a.client, ownerless_token, a.granted_at_s
-            )
 
     def check_in_locally(self, token: str, fields: TokenFields) -> str:
         """Check in a checkout on this server, even if the client's token is outdated.
@@ -111,12 +95,16 @@ class CheckinProcessor:
         Return `ENDED` on success, `MOVES` if the checkout is moving or has moved to another server,
         and `UNKNOWN` if it was not found.
         """
-        checkout = find_client_checkout(self._grants.ledger, fields.id, fields.client)
-        if checkout is not None and self._modes.sharing.token_matches_checkout(checkout, fields):
+        sharing = self._modes.sharing
+        if (checkout := sharing.find_by_old_token(fields)) is not None:
             self.check_in(checkout, token)
             self._claimer.release_stale_claims([checkout.id])
             return ENDED
-        return MOVES if self._grants.has_moved_away(fields.id) else UNKNOWN
+        if self._grants.has_moved_away(fields.id):
+            return MOVES
+        if fields.sharer is not None and sharing.rosters.end_state(fields) is EndState.LOST:
+            sharing.rosters.mark_ended(fields)
+        return UNKNOWN
 
     def _check_in_tokens_locally(self, tokens: Iterable[str]) -> _CheckinResults:
         results = {}
@@ -132,7 +120,9 @@ class CheckinProcessor:
         exiting.
         """
         for fields in away.values():
-            if fields.product is not None or not self._modes.sharing.is_shareable(fields.feature):
+            if fields.sharer is not None:
+                self._modes.sharing.rosters.mark_ended(fields)
+            elif fields.product is not None or not self._modes.sharing.is_shareable(fields.feature):
                 self._grants.tombstones.mark_permanently_ended(
                     fields.id, fields.client
                 )  # Even if its server is down.

@@ -54,7 +54,6 @@ from licraft.server.events.denials import DenialTracker
 from licraft.server.license.code_selection import CodeFilter
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.borrower import Borrower
-from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import CheckoutTerm, client_fields
 from licraft.server.seats.tombstones import EndState
@@ -272,11 +271,7 @@ class CheckoutHandler:
         feature, count = fields.requested
         if feature != request.feature or count < request.count:
             return False
-        known = find_client_checkout(self._grants.ledger, fields.id, fields.client)
-        return (
-            known is not None
-            or self._grants.tombstones.end_state_for_token(fields) is EndState.LOST
-        )
+        return self._modes.sharing.is_held_or_lost(fields)
 
     async def checkout_for_offline(
         self, request: SeatRequest, wanted: CodeFilter

@@ -33,11 +33,10 @@ from licraft.schema.problems import Problem
 from licraft.server.checkout.acquire import SeatAcquirer
 from licraft.server.checkout.acquire_request import (
     AcquireRequest,
-    Denied,
     Granted,
 )
 from licraft.server.checkout.admission import AdmissionController
-from licraft.server.checkout.grant_plan import AdmissionOptions, GrantKind, GrantPlan
+from licraft.server.checkout.grant_plan import AdmissionOptions, GrantPlan
 from licraft.server.checkout.heartbeat_forwarding import CheckoutHeartbeat, HeartbeatForwarder
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.remote_seats import RemoteSeatBroker
@@ -49,7 +48,6 @@ from licraft.server.license.code_selection import CodeFilter
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.checkout_ownership import (
     derive_unused_id,
-    find_client_checkout,
     is_same_request,
     locate_checkout,
 )
@@ -139,12 +137,14 @@ class FailoverHandler:
         waited_s: float = 0.0,
     ) -> HeartbeatResult | Awaitable[HeartbeatResult]:
         """Bring a checkout to this server, or find that it is already here or has ended."""
-        known, token = self._find_local_checkout(fields), heartbeat.token
+        known, token = self._sharing.find_by_old_token(fields), heartbeat.token
         if known is not None and self._grants.tombstones.is_permanently_ended(token):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if known is not None:
             return self._renew_with_current_token(fields, known)
-        if self._grants.ledger.get(fields.id) and self._locate_checkout(fields) == self._server:
+        if self._sharing.has_ended(fields):
+            return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
+        if self._is_id_taken(fields):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_AUTHORIZED)
         if self._grants.ledger.is_being_handed_over(fields.id):
             return self._build_pending_result(fields)
@@ -152,7 +152,7 @@ class FailoverHandler:
         owner = self._owning_peer(fields)
         if owner is not None and owner.is_active and not recovers:
             return self._request_handover(fields, heartbeat.nonce, owner.name, waited_s)
-        if self._find_how_checkout_ended(fields) is EndState.FINAL:
+        if self._sharing.end_state(fields) is EndState.FINAL:
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if not self._locate_checkout(fields):
             if self._steps.may_reacquire(fields):
@@ -175,31 +175,21 @@ class FailoverHandler:
             return rights.pays_for(fields.id, product, server)
         return rights.find_share(product, server) is not None
 
-    def _find_local_checkout(self, fields: TokenFields) -> LedgerCheckout | None:
-        """Find a checkout on this server by its token, even if that token is outdated."""
-        known = find_client_checkout(self._grants.ledger, fields.id, fields.client)
-        return (
-            known
-            if known is not None and self._sharing.token_matches_checkout(known, fields)
-            else None
-        )
+    def _is_id_taken(self, fields: TokenFields) -> bool:
+        """Return whether a token points here, where its ID belongs to an unrelated checkout."""
+        other = self._grants.ledger.get(fields.id)
+        if other is None or fields.sharer or self._locate_checkout(fields) != self._server:
+            return False
+        return not self._sharing.is_former_sharer(other, fields)
 
     def _renew_with_current_token(
         self, fields: TokenFields, known: LedgerCheckout
     ) -> HeartbeatResult:
         """Renew a checkout whose client sent an outdated token, and return the current token."""
-        token = self._sharing.reissue_token(known, fields)
-        if not token:
-            return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_AUTHORIZED)
-        self._grants.renew(known)
-        return self._build_reacquired_result(known, token)
+        return self._build_reacquired_result(known, self._sharing.reissue_token(known, fields))
 
     def _locate_checkout(self, fields: TokenFields) -> str:
         return locate_checkout(self._grants.state, fields)
-
-    def _find_how_checkout_ended(self, fields: TokenFields) -> EndState:
-        """Return how a checkout that is in no server's ledger ended."""
-        return self._grants.tombstones.end_state_for_token(fields)
 
     def _owning_peer(self, fields: TokenFields) -> ServerState | None:
         """Return the peer that owns the checkout, or None if it is local or the owner has left."""
@@ -250,12 +240,12 @@ class FailoverHandler:
             return self._build_pending_result(fields)
         if handover.result().has_moved:
             return self._build_adopted_result(fields)
-        known = self._find_local_checkout(fields)
+        known = self._sharing.find_by_old_token(fields)
         if known is not None:  # A duplicate of this heartbeat got new seats meanwhile.
             return self._renew_with_current_token(fields, known)
         has_moved_on = owner is not None and owner.name != asked
         if handover.result().revoked or (
-            self._find_how_checkout_ended(fields) is EndState.FINAL and not has_moved_on
+            self._sharing.end_state(fields) is EndState.FINAL and not has_moved_on
         ):
             return HeartbeatResult(fields.id, "lost", code=DenialCode.REMOVED)
         if has_moved_on:
@@ -282,10 +272,10 @@ class FailoverHandler:
 
         The result is `pending` if the checkout has ended since it moved.
         """
-        known = self._find_local_checkout(fields)
-        token = self._sharing.reissue_token(known, fields) if known is not None else ""
-        if known is None or not token:
+        known = self._sharing.find_by_old_token(fields)
+        if known is None:
             return self._build_pending_result(fields)
+        token = self._sharing.reissue_token(known, fields)
         if known.id != fields.id:
             return self._build_reacquired_result(
                 known, token
@@ -314,14 +304,16 @@ class FailoverHandler:
             return HeartbeatResult(fields.id, "confirm", down_index=recovery)
         # It had moved here, but the client never got the new token.
         if fields.server != self._server:
-            return self._build_reacquired_result(
-                self._grants.grant(
-                    fields.feature, fields.id, fields.count, fields.client, fields.details
-                )
+            known = self._grants.grant(
+                fields.feature, fields.id, fields.count, fields.client, fields.details
             )
+            self._sharing.inherit(known)
+            return self._renew_with_current_token(fields, known)
         known = self._grants.add_to_ledger(
             fields.feature, fields.id, fields.count, fields.client, token, product=fields.product
         )
+        self._sharing.inherit(known)
+        self._sharing.record_heartbeat(token, known)
         self._grants.tombstones.mark_reacquired(known.id, known.client)
         return HeartbeatResult(known.id, "renewed", self._grants.state.ttl_s)
 
@@ -359,7 +351,7 @@ class FailoverHandler:
                 return HeartbeatResult(fields.id, "lost", code=DenialCode.NOT_LICENSED)
             request = paid
         # If the old checkout may have been checked in, apply the policy as for a new request.
-        is_reacquiring = self._find_how_checkout_ended(fields) is not EndState.UNKNOWN
+        is_reacquiring = self._sharing.end_state(fields) is not EndState.UNKNOWN
         options = AdmissionOptions(is_reacquiring=is_reacquiring, lost=fields)
         if fields.license_terms:
             wanted = CodeFilter(fields.needs or None, succeeds=fields.license_terms)
@@ -404,27 +396,22 @@ class FailoverHandler:
         self, fields: TokenFields, request: SeatRequest, options: AdmissionOptions
     ) -> HeartbeatResult:
         """Acquire new seats for a lost checkout, and return the heartbeat result."""
+        sent_id = request.client.id if request.client else ""
+        client = fields.client._replace(id=sent_id or fields.client.id)
         acquire_request = AcquireRequest(
-            [request], fields.client, 0.0, BorrowReason.FAILOVER, options=options, term=fields.term
+            [request], client, 0.0, BorrowReason.FAILOVER, options=options, term=fields.term
         )
         acquired = await self._acquirer.acquire_all(acquire_request)
-        if isinstance(acquired, Granted) and acquired.checkouts[0].kind is GrantKind.SHARE:
-            shared, server = (
-                acquired.checkouts[0].checkout,
-                acquired.checkouts[0].server or self._server,
-            )
+        if isinstance(acquired, Granted):
+            checkout, server = acquired.checkouts[0].checkout, acquired.checkouts[0].server
+            if server in ("", self._server):
+                return self._build_reacquired_result(checkout)
             ttl_s = self._grants.state.ttl_s
-            return HeartbeatResult(shared.id, "converted", ttl_s, shared.token, server)
-        known = (
-            acquired.checkouts[0].checkout
-            if isinstance(acquired, Granted) and fields.product
-            else self._find_local_checkout(fields)
-        )
+            return HeartbeatResult(checkout.id, "converted", ttl_s, checkout.token, server)
+        known = self._sharing.find_by_old_token(fields)
         if known is not None:  # A duplicate of this heartbeat may have got new seats meanwhile.
             return self._renew_with_current_token(fields, known)
-        return self._build_denied_result(
-            fields, acquired.problem.code if isinstance(acquired, Denied) else DenialCode.NO_SEATS
-        )
+        return self._build_denied_result(fields, acquired.problem.code)
 
     def _build_denied_result(self, fields: TokenFields, code: str) -> HeartbeatResult:
         """Build the heartbeat result for a lost checkout that could not get new seats.

@@ -110,8 +110,8 @@ class HeartbeatCheckinHandler:
             if ended and token in ended:
                 results.append(ended[token])
                 continue
-            if checkout is None and has_shared:
-                checkout = sharing.record_sharer_heartbeat(token)
+            if has_shared:
+                checkout = sharing.record_heartbeat(token, checkout)
             if checkout is None:
                 idle = request.idle or ()
                 idle_s = idle[len(results)] if len(results) < len(idle) else 0.0

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from licraft.core.command_outcomes import DenialCode
 from licraft.core.ledger import LedgerCheckout
-from licraft.core.pool_held_seats import is_step_checkout
 from licraft.schema.checkouts import ClientInfo, HeartbeatRequest, HeartbeatResult
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.sharing import SharedSeatManager
@@ -54,16 +53,14 @@ class IdleTimeoutEnforcer:
         for token, idle_s in zip(request.tokens, request.idle or (), strict=False):
             if not idle_s:
                 continue
-            checkout = self._grants.ledger.find_by_token(
-                token
-            ) or self._sharing.record_sharer_heartbeat(token)
-            if checkout is None or not self._has_timed_out(checkout, idle_s):
+            checkout = self._sharing.find_checkout(token)
+            if checkout is None or not self._has_timed_out(checkout, token, idle_s):
                 continue
-            if is_step_checkout(checkout.id) or not self._sharing.remove_client(checkout, token):
+            if not self._sharing.remove_client(checkout, token):
                 self._grants.revoke(checkout.id)
             ended[token] = HeartbeatResult(checkout.id, "lost", code=DenialCode.IDLE)
         return ended
 
-    def _has_timed_out(self, checkout: LedgerCheckout, idle_s: float) -> bool:
-        after_s = self.timeout_s(checkout, decode_trusted_token(checkout.token).client_info)
+    def _has_timed_out(self, checkout: LedgerCheckout, token: str, idle_s: float) -> bool:
+        after_s = self.timeout_s(checkout, decode_trusted_token(token).client_info)
         return after_s is not None and idle_s >= after_s

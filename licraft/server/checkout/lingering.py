@@ -47,6 +47,11 @@ class LingerManager:
         """The end time and the group of each lingering checkout, by checkout id."""
         self._renewed_s = 0.0
 
+    @property
+    def has_seats(self) -> bool:
+        """Whether any seat is lingering on this server."""
+        return bool(self._deadlines)
+
     def linger_group(
         self, feature: str, client: ClientInfo | None, product: Product | None = None
     ) -> str:

@@ -128,7 +128,7 @@ class PendingReleases:
         ) is not None:
             self._grants.revoke(lingering.id)
         elif (checkout := ledger.get(id)) is not None and id in self._sharing.sharers:
-            self._sharing.refresh_sharing(checkout)
+            self._sharing.review(checkout)
 
     def _is_checkout_released(self, checkout: LedgerCheckout) -> bool:
         return self.is_released(checkout.id, checkout.granted_at_s)

@@ -327,6 +327,14 @@ class PolicyEvaluator:
             self._recountable_cache[feature] = policy.can_recount_limits(feature)
         return self._recountable_cache[feature]
 
+    def counts_by_address(self, feature: str) -> bool:
+        """Return whether a limit or reservation of the feature depends on clients' addresses."""
+        return any(
+            "address" in rule.subjects.kinds | rule.exempt.kinds
+            for verb in ("limit", "reserve")
+            for rule in self.policy.index_by_feature(verb).rules_for(feature)
+        )
+
     def updated_quota_keys(
         self, feature: str, client: ClientInfo, keys: tuple[str, ...], product: str = ""
     ) -> tuple[str, ...] | None:

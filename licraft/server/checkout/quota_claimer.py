@@ -110,6 +110,8 @@ class QuotaClaimer:
         self._responses = responses
         self.denials = QuotaDenials(context, grants, rules, responses, signer)
         self._codes = codes
+        self.shared_seat_ids: set[str] = set()
+        """The checkouts whose counters `SharedClaims` updates, because no one token shows them."""
         self._pinned: dict[str, int] = {}
         self._releasing: set[str] = set()
         """The ids whose claims are being released. A new checkout with such an id needs a new
@@ -603,6 +605,8 @@ class QuotaClaimer:
     ) -> _MissingClaim | None:
         """Return the new keys of a claim whose user has joined or left an LDAP group, or None."""
         rules, own = self._rules, claim.product
+        if missing.id in self.shared_seat_ids:
+            return None
         if not (rules.current.ldap_groups and claim.all_keys) or rules.loading is not None:
             return None
         keys = (

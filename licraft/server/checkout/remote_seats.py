@@ -12,12 +12,11 @@ Servers find both kinds of seat through `seats.reusable_seat_offers`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 from msgspec import structs
 
-from licraft.schema.checkouts import ClientInfo
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import CommandEffect
 from licraft.core.commands import OfferSeats
@@ -30,6 +29,7 @@ from licraft.server.checkout.acquire_request import (
     RETRY,
     AcquireAttempt,
     AcquiredCheckout,
+    AcquireRequest,
     Denied,
     Retry,
     Setback,
@@ -39,17 +39,19 @@ from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
+from licraft.server.checkout.shared_claims import NO_EXTENSION
+from licraft.server.checkout.sharing import with_token
+from licraft.server.checkout.sharing_rules import JoinRequest
 from licraft.server.consensus.proposer import wait_for_outcome
-from licraft.server.consensus.rpc import Rpc, msgpack_codec
+from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.consensus.table_publisher import is_publishing_enabled
 from licraft.server.context import ServerContext
-from licraft.server.license.code_selection import CodeFilter, filter_for_request
 from licraft.server.seats.checkout_moves import CheckoutMover
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.reusable_seat_offers import SeatOffer
-from licraft.server.seats.token_fields import CheckoutTerm, TokenDetails
+from licraft.server.seats.sharer_rosters import ROSTER_MIN_VERSION, mark_of
 from licraft.server.seats.tokens import decode_trusted_token
 
 _RPC_TIMEOUT_S = 0.5
@@ -58,27 +60,6 @@ _PENDING_TIMEOUT_S = 1.0
 _POLL_INTERVAL_S = 0.02
 _OFFER_RETRY_DELAY_S = 2.0
 """The delay before retrying an offer whose server gave no definite response."""
-
-
-class _JoinSharedSeatRequest(msgspec.Struct, tag="join", array_like=True):
-    """An RPC that asks a peer to let a client use a shared or lingering seat there.
-
-    `names` holds the client's attributes, such as user and host, that decide which seats it may
-    use.
-    """
-
-    group: str
-    feature: str
-    count: int
-    client: ClientIdentity
-    details: tuple[str, str, str | None]
-    names: dict[str, str]
-    dry_run: bool = False
-    term: CheckoutTerm | None = None
-    options: tuple[str, ...] = ()
-    vendors: tuple[str, ...] | None = None
-    product: str = ""
-    """The product that the seats pay for. Such seats may linger, but are never shared."""
 
 
 class _SharedSeatResponse(msgspec.Struct, omit_defaults=True):
@@ -94,16 +75,20 @@ class _SharedSeatResponse(msgspec.Struct, omit_defaults=True):
     """Whether the server is about to have a seat for the group."""
     busy: bool = False
     """Whether the server is unreachable or out of service."""
+    is_repeated: bool = False
+    """Whether an earlier copy of the request had already got `shared`."""
 
 
-SHARE_RPC: Rpc[_JoinSharedSeatRequest, _SharedSeatResponse] = Rpc(
+SHARE_RPC: Rpc[JoinRequest, _SharedSeatResponse] = Rpc(
     b"share:",
-    msgpack_codec(_JoinSharedSeatRequest),
+    msgpack_codec(JoinRequest),
     msgpack_codec(_SharedSeatResponse),
     since=4,
     flushes_ledger=True,
 )
 """Joins a shared seat at the server that has it."""
+UNDO_JOIN_RPC = Rpc(b"undo join:", msgpack_codec(list[str]), EMPTY, since=ROSTER_MIN_VERSION)
+"""Takes back sharers' tokens that no client has received."""
 
 
 class RemoteSeatBroker:
@@ -127,6 +112,9 @@ class RemoteSeatBroker:
         self._modes = modes
         self._checkins = checkins
         context.peers.register(SHARE_RPC, lambda _, join: self._handle_join_seat_request(join))
+        context.peers.register(
+            UNDO_JOIN_RPC, lambda _, tokens: modes.sharing.rosters.undo_joins(tokens)
+        )
 
     # -- checkouts --------------------------------------------------------------------------
 
@@ -163,9 +151,8 @@ class RemoteSeatBroker:
         """
         until_s = self._context.now() + _PENDING_TIMEOUT_S
         for offer in offers:
-            join = self._build_join_request(
-                offer.group, request, attempt.acquire_request.client, attempt.acquire_request.term
-            )
+            join = self.build_join_request(request, attempt.acquire_request)
+            join.group = offer.group
             reply = await self._send_request(offer.server, join)
             while reply.pending and self._context.now() < until_s:
                 await asyncio.sleep(
@@ -173,7 +160,8 @@ class RemoteSeatBroker:
                 )  # The other request needs a commit or a borrow.
                 reply = await self._send_request(offer.server, join)
             if reply.shared is not None:
-                acquired = AcquiredCheckout(request, reply.shared, GrantKind.SHARE, offer.server)
+                kind = GrantKind.ALREADY_GRANTED if reply.is_repeated else GrantKind.SHARE
+                acquired = AcquiredCheckout(request, reply.shared, kind, offer.server)
                 attempt.remote_shares[request.feature] = acquired
                 return None
             attempt.tried_offers.add(offer)
@@ -205,7 +193,9 @@ class RemoteSeatBroker:
         """
         for offer in plan.offers:
             join = structs.replace(
-                self._build_join_request(offer.group, request, client), dry_run=True
+                self.build_join_request(request, AcquireRequest([request], client, 0.0)),
+                group=offer.group,
+                dry_run=True,
             )
             reply = await self._send_request(offer.server, join)
             if reply.shared is not None:
@@ -214,39 +204,27 @@ class RemoteSeatBroker:
                 return GrantPlan(GrantKind.REPLACE, reply.lingering, plan.demand)
         return plan
 
-    def release_shares(self, tokens: Sequence[str]) -> None:
-        """Check in the shared seats that a request joined on peers before it was denied or failed.
+    def release_shares(self, shares: Iterable[AcquiredCheckout]) -> None:
+        """Leave the shared seats that a request joined before it failed, in the background."""
+        peers = self._context.peers
+        for share in (each for each in shares if each.kind is GrantKind.SHARE):
+            server, token = share.server, share.checkout.token
+            if server == self._context.name:
+                self._modes.sharing.rosters.undo_joins([token])
+            elif peers.supports(server, UNDO_JOIN_RPC):
+                self._context.tasks.start(
+                    peers.try_call(server, UNDO_JOIN_RPC, [token], _RPC_TIMEOUT_S)
+                )
+            else:
+                self._checkins.forward_in_background({token: decode_trusted_token(token)}, set())
 
-        The checkins run in the background.
-        """
-        if tokens:
-            self._checkins.forward_in_background(
-                {token: decode_trusted_token(token) for token in tokens}, set()
-            )
-
-    def _build_join_request(
-        self,
-        group: str,
-        request: SeatRequest,
-        client: ClientIdentity,
-        term: CheckoutTerm | None = None,
-    ) -> _JoinSharedSeatRequest:
-        names = self._modes.sharing.sharing_attributes(request.feature, request.client)
-        term = term or self._modes.time_limits.new_checkout_term(request.feature, request.client)
-        who, wanted = request.client or ClientInfo(), filter_for_request(request)
-        details = who.project or "", who.display or "", wanted.version
-        return _JoinSharedSeatRequest(
-            group,
-            request.feature,
-            0 if request.is_leveled else request.count,
-            client,
-            details,
-            names,
-            term=term,
-            options=wanted.options,
-            vendors=wanted.vendors,
-            product=request.product_name,
+    def build_join_request(self, request: SeatRequest, whole: AcquireRequest) -> JoinRequest:
+        """Return the request to share a seat for one part of `whole`, with its time limit."""
+        join = self._modes.sharing.build_join_request(request, whole.client, whole.options)
+        join.term = self._modes.time_limits.term_for_request(
+            request, whole.term, whole.options.instead_of
         )
+        return join
 
     # -- heartbeats -------------------------------------------------------------------------
 
@@ -259,15 +237,18 @@ class RemoteSeatBroker:
         because the client will keep using it if the response is lost.
         """
         sharing, fields = self._modes.sharing, decode_trusted_token(token)
-        request = CheckoutRequest(
-            checkout.feature, checkout.count, client=sharing.original_client_info(fields)
+        who = sharing.original_client_info(fields)
+        request = request_own_seats(CheckoutRequest(checkout.feature, checkout.count, client=who))
+        client = fields.client._replace(id=who.id or fields.client.id)
+        join = self.build_join_request(
+            request, AcquireRequest([request], client, 0.0, term=fields.term)
         )
+        join.mark = structs.replace(
+            mark_of(fields), request=""
+        )  # Not a repetition of that request.
         for offer in sharing.preferred_offers(checkout):
-            join = self._build_join_request(
-                offer.group, request_own_seats(request), fields.client, fields.term
-            )
             shared = (await self._send_request(offer.server, join)).shared
-            if shared is not None:
+            if shared is not None and shared.token != token:
                 sharing.retire_duplicate_seat(checkout.id)
                 ttl_s = self._context.state.ttl_s
                 return HeartbeatResult(shared.id, "converted", ttl_s, shared.token, offer.server)
@@ -275,9 +256,7 @@ class RemoteSeatBroker:
 
     # -- peer RPC -----------------------------------------------------------------------------
 
-    async def _send_request(
-        self, server: str, request: _JoinSharedSeatRequest
-    ) -> _SharedSeatResponse:
+    async def _send_request(self, server: str, request: JoinRequest) -> _SharedSeatResponse:
         if server == self._context.name:
             return self._handle_join_seat_request(request)
         if not is_publishing_enabled(self._context.state):
@@ -285,19 +264,12 @@ class RemoteSeatBroker:
         reply = await self._context.peers.try_call(server, SHARE_RPC, request, _RPC_TIMEOUT_S)
         return reply or _SharedSeatResponse(busy=True)
 
-    def _handle_join_seat_request(self, join: _JoinSharedSeatRequest) -> _SharedSeatResponse:
+    def _handle_join_seat_request(self, join: JoinRequest) -> _SharedSeatResponse:
         if self._responses.check_can_serve() is not None or self._lease.recovery_remaining_s():
             return _SharedSeatResponse(busy=True)
-        sharing, feature = self._modes.sharing, join.feature
-        wanted = CodeFilter(join.details[2], join.options, join.vendors)
-        seat = sharing.find_joinable_checkout(join.group, join.names, wanted)
-        if seat is not None and join.dry_run:
-            return _SharedSeatResponse(
-                shared=StoredCheckout(seat.id, feature, seat.count, "", seat.granted_at_s)
-            )
-        if seat is not None:
-            details = TokenDetails(*join.details, join.term)
-            return _SharedSeatResponse(shared=sharing.join(seat, join.client, details))
+        if join.names and (response := self._try_to_share(join)) is not None:
+            return response
+        feature, wanted = join.feature, join.wanted
         lingering = self._modes.lingering.find_lingering_checkout(
             feature, join.count, join.client, wanted, join.product
         )
@@ -311,3 +283,19 @@ class RemoteSeatBroker:
         return _SharedSeatResponse(
             pending=is_wanted or self._modes.offers.is_seat_expected(join.group)
         )
+
+    def _try_to_share(self, join: JoinRequest) -> _SharedSeatResponse | None:
+        """Let a client join a shared seat here. Return None if there is none for it."""
+        sharing, request_id = self._modes.sharing, join.mark.request if join.mark else ""
+        known = sharing.find_repeated(request_id, join.feature, join.count, join.client)
+        if known is not None and known.id in sharing.sharers:
+            return _SharedSeatResponse(with_token(known, known.token), is_repeated=True)
+        found = sharing.find_joinable_seat(join)
+        if found is None:
+            return None
+        if join.dry_run:
+            return _SharedSeatResponse(with_token(found.checkout, ""))
+        if found.extension is NO_EXTENSION:
+            return _SharedSeatResponse(sharing.join(found.checkout, join))
+        sharing.claims.extend(found.checkout, join, found.extension)
+        return _SharedSeatResponse(pending=True)

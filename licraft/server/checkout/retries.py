@@ -43,13 +43,12 @@ from licraft.server.checkout.license_proofs import ProofIssuer
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_request import request_own_seats
+from licraft.server.checkout.sharing import SharedSeatManager
 from licraft.server.consensus.rpc import Codec, Rpc, msgpack_codec
 from licraft.server.consensus.rpc_batcher import RpcBatcher
 from licraft.server.context import ServerContext
 from licraft.server.seats.checkout_ownership import (
     client_specific_id,
-    find_client_checkout,
-    is_same_request,
 )
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.token_fields import client_fields
@@ -131,10 +130,12 @@ class RetryResolver:
         proofs: ProofIssuer,
         direct_claims: DirectClaims,
         checkin: Callable[[CheckinRequest], CheckinResult | Awaitable[CheckinResult]],
+        sharing: SharedSeatManager,
     ) -> None:
         self.retried_ids: dict[str | None, _RetryRecord] = {}
         """The IDs of recent retries. An unmarked request with one of them must go through `run`."""
         self._checkin = checkin
+        self._sharing = sharing
         self._direct_claims = direct_claims
         self._context = context
         self._grants = grants
@@ -286,14 +287,12 @@ class RetryResolver:
         if part.booking and part.booking in self._grants.state.bookings:
             step = self._steps.step_checkout_id(part.booking, id)
             id = step if self._grants.ledger.get(step) else id
-        ledger, features = self._grants.ledger, (part.feature, *(part.alternatives or ()))
-        known = find_client_checkout(ledger, id, client) or ledger.get(
-            client_specific_id(id, client)
+        found = (
+            self._sharing.find_repeated(each, feature, part.count, client)
+            for each in (id, client_specific_id(id, client))
+            for feature in (part.feature, *(part.alternatives or ()))
         )
-        repeats = known and any(
-            is_same_request(known, name, part.count, client) for name in features
-        )
-        return known if repeats else None
+        return next(filter(None, found), None)
 
 
 async def _await_result(response: _Response | Awaitable[_Response]) -> _Result:

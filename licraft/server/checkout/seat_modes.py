@@ -11,21 +11,23 @@ from itertools import islice
 
 from licraft.core.events import CheckoutMoved
 from licraft.core.ledger import LedgerCheckout
-from licraft.core.pool_held_seats import is_step_checkout
 from licraft.schema.events import LINGERING
 from licraft.server.checkout import idle_timeout, lingering, sharing, time_limits
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.seat_request import SeatRequest
+from licraft.server.checkout.shared_claims import SharedClaims
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import OfferDirectory
+from licraft.server.seats.sharer_rosters import SharerRosters
 
 _VERBS = frozenset(("idle", "linger", time_limits.VERB))
 _SCAN_BATCH_SIZE = 500
-"""The number of checkouts that one tick scans to rediscover shared seats after a restart."""
+"""The number of checkouts that one tick scans for shared and lingering seats."""
 
 
 class SeatModes:
@@ -35,9 +37,11 @@ class SeatModes:
         self,
         context: ServerContext,
         grants: GrantManager,
+        rosters: SharerRosters,
         rules: PolicyEvaluator,
         licenses: LicenseManager,
         codes: CodeSelector,
+        claimer: QuotaClaimer,
     ) -> None:
         server, clock = context.name, context.clock
         self._rules = rules
@@ -47,14 +51,17 @@ class SeatModes:
         self.offers = offers = OfferDirectory(
             server, context.replicated, grants.waiting.reevaluate_seat_groups
         )
-        self.sharing = sharing.SharedSeatManager(server, grants, licenses, codes, offers, clock)
+        claims = SharedClaims(context, rosters, rules, licenses, codes, claimer)
+        self.sharing = sharing.SharedSeatManager(
+            context, grants, rosters, claims, rules, licenses, codes, offers
+        )
         self.lingering = lingering.LingerManager(grants, rules, licenses, codes, offers, clock)
         self.idle_timeouts = idle_timeout.IdleTimeoutEnforcer(grants, rules, licenses, self.sharing)
         self.time_limits = time_limits.TimeLimitTracker(context.replicated, rules, clock)
         self._terms, self._policy = licenses.terms, rules.current
         self._features_with_options: frozenset[str] = frozenset()
         self._policy_has_mode_rules = False
-        self._scanned_for: tuple[int, object] = 0, None
+        self._scanned_for: tuple[int, object, object] = 0, None, None
         self._unscanned: Iterator[LedgerCheckout] = iter(())
 
     def can_use_fast_path(self, feature: str) -> bool:
@@ -97,28 +104,33 @@ class SeatModes:
         )
         if checkout is not None and checkout.id.startswith(LINGERING):
             self.lingering.offer_until_linger_expires(checkout)
-        elif checkout is not None and not is_step_checkout(checkout.id):
-            self.sharing.refresh_sharing(checkout)
+        elif checkout is not None and not event.sharers:
+            self.sharing.inherit(checkout)
 
     def tick(self, *, drains: bool) -> None:
         """Free expired lingering seats, and update the offers for shared seats."""
         self.lingering.tick(drains=drains)
         self.sharing.tick()
-        self._scan_for_shareable_checkouts()
+        if self._rules.loading is None:
+            self._scan_for_reusable_seats()
 
-    def _scan_for_shareable_checkouts(self) -> None:
-        """Offer the next batch of existing checkouts for sharing.
-
-        The scan finds checkouts that were granted before this server restarted, or before the
-        license allowed sharing.
-        """
-        incarnation, terms = self._grants.incarnation, self._licenses.terms
-        if incarnation != self._scanned_for[0] or terms is not self._scanned_for[1]:
-            self._scanned_for = incarnation, terms
+    def _scan_for_reusable_seats(self) -> None:
+        """Offer the next batch of existing checkouts, after a restart or a change of the rules."""
+        incarnation, terms, policy = (
+            self._grants.incarnation,
+            self._licenses.terms,
+            self._rules.current,
+        )
+        before = self._scanned_for
+        if incarnation != before[0] or terms is not before[1] or policy is not before[2]:
+            self._scanned_for = incarnation, terms, policy
+            is_plain = all(map(self.can_use_fast_path, self._grants.state.table.features))
             self._unscanned = iter(
-                self._grants.ledger if any(map(self.sharing.is_shareable, terms.modes)) else ()
+                () if is_plain and not self.lingering.has_seats else self._grants.ledger
             )
-        for checkout in islice(self._unscanned, _SCAN_BATCH_SIZE):
-            is_program = not (is_step_checkout(checkout.id) or checkout.id.startswith(LINGERING))
-            if is_program and self._grants.ledger.get(checkout.id) is checkout:
-                self.sharing.refresh_sharing(checkout)
+        for scanned in islice(self._unscanned, _SCAN_BATCH_SIZE):
+            checkout = self._grants.ledger.get(scanned.id)
+            if checkout is not None and checkout.id.startswith(LINGERING):
+                self.lingering.offer_until_linger_expires(checkout)
+            elif checkout is not None:
+                self.sharing.review(checkout)

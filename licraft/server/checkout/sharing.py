@@ -4,103 +4,124 @@
     share=id               one seat for all clients that send the same `client.id`
     share_limit=4          at most four clients per seat
 
-The clients share one checkout, each with its own token, and the checkout ends when all of them have
-checked in. After a restart or a handover, this server may not know every client. In that case the
-checkout ends only by expiring, so the seat is never freed too early. `remote_seats` handles clients
-whose requests arrive at other servers.
+The current license decides who may join a seat. Each client's token then records the rule under
+which it was admitted, so no later license separates the clients. `seats.sharer_rosters` keeps track
+of them, `shared_claims` counts them toward quotas, and `remote_seats` handles clients whose
+requests arrive at other servers.
 """
 
 from __future__ import annotations
 
-import re
-import zlib
-from collections.abc import Callable, Sequence
+import itertools
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
 
 from msgspec import structs
 
 from licraft.core.client_identity import ClientIdentity
-from licraft.core.leases import checkout_expiry_time
 from licraft.core.ledger import LedgerCheckout
-from licraft.core.product_version import covers_version
+from licraft.core.pool_held_seats import is_step_checkout
 from licraft.licensing.lint import SHARE_ATTRIBUTES
 from licraft.schema.checkouts import ClientInfo
-from licraft.server.license.code_selection import CodeFilter, CodeSelector, has_options
+from licraft.schema.events import LINGERING
+from licraft.server.checkout.grant_plan import AdmissionOptions
+from licraft.server.checkout.policy_evaluator import ANONYMOUS_CLIENT, PolicyEvaluator
+from licraft.server.checkout.seat_request import SeatRequest
+from licraft.server.checkout.shared_claims import NO_EXTENSION, ClaimExtension, SharedClaims
+from licraft.server.checkout.sharing_rules import (
+    JoinRequest,
+    SharingAttributes,
+    attributes_match,
+    could_have_shared,
+    select_attributes,
+    sent_client_info,
+    sharing_group,
+)
+from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
+from licraft.server.context import ServerContext
+from licraft.server.license.code_selection import CodeSelector, filter_for_request
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.terms import SHARE, share_attributes, share_limit
-from licraft.server.seats.checkout_ownership import has_own_client_id, is_same_request
+from licraft.server.seats.checkout_ownership import (
+    find_client_checkout,
+    is_same_request,
+    locate_checkout,
+)
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
-from licraft.server.seats.reusable_seat_offers import OfferDirectory, SeatOffer, make_group_name
-from licraft.server.seats.token_fields import TokenDetails, TokenFields, build_details
+from licraft.server.seats.reusable_seat_offers import UNADVERTISED, OfferDirectory, SeatOffer
+from licraft.server.seats.sharer_rosters import (
+    ROSTER_MIN_VERSION,
+    Roster,
+    SharerRosters,
+    mark_of,
+)
+from licraft.server.seats.token_fields import SharerMark, TokenDetails, TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
-from licraft.util.clock import Clock
-from licraft.util.user_host_matching import is_same_host, is_same_user, user_host_key
+from licraft.server.seats.tombstones import EndState
 
-_PRUNE_INTERVAL_S = 5.0
-_TOKEN_ATTRIBUTES = ("id", "user", "host", "app")
-"""The sharing attributes that every token contains."""
-_SHARER_SUFFIX = re.compile(r"(\+[0-9]+)+\Z")
-"""The suffix that `SharedSeatManager._issue_sharer_token` appends to a client id."""
+_RPC_TIMEOUT_S = 2.0
 
-SharingAttributes = dict[str, str]
-"""The client attributes (user, host and so on) that must match for clients to share a seat."""
+SHARERS_ENDED_RPC = Rpc(
+    b"sharers ended:", msgpack_codec(list[str]), EMPTY, since=ROSTER_MIN_VERSION
+)
+"""Notifies a peer of sharers that have checked in or were revoked, which no event reports."""
 
 
 @dataclass(slots=True)
-class _Sharers:
-    """The clients of one shared checkout.
+class _Membership:
+    """Who may join a seat under the current license. `group` is empty if nobody may."""
 
-    `attributes` describe the client that created the checkout, and `has_first` says whether that
-    client still uses it. `all_known` says whether this server knows every client. `group` names the
-    clients that may join, and is empty if none may.
-    """
-
-    all_known: bool
-    attributes: SharingAttributes = field(default_factory=dict)
     group: str = ""
-    has_first: bool = True
-    tokens: dict[str, float] = field(default_factory=dict)
-    """The time of the last heartbeat of each client other than the original one, by token."""
-    counted_s: float = -inf
-    """The time by which every client will have sent a heartbeat here or lost the seat."""
-    retired: bool = False
+    names: list[SharingAttributes] = field(default_factory=list)
+    """The distinct attributes of its clients, all of which a new client must match."""
+    is_retired: bool = False
     """Whether the clients are being moved to another seat of the same group."""
 
 
+@dataclass(frozen=True, slots=True)
+class JoinableSeat:
+    """A seat that a client may share, once the `extension` of its claim is committed."""
+
+    checkout: LedgerCheckout
+    extension: ClaimExtension
+
+
 class SharedSeatManager:
-    """Tracks which clients use each of this server's shared checkouts."""
+    """Decides which clients may use this server's shared checkouts."""
 
     def __init__(
         self,
-        server: str,
+        context: ServerContext,
         grants: GrantManager,
+        rosters: SharerRosters,
+        claims: SharedClaims,
+        rules: PolicyEvaluator,
         licenses: LicenseManager,
         codes: CodeSelector,
         offers: OfferDirectory,
-        clock: Clock,
     ) -> None:
-        self._server = server
+        self._context = context
         self._grants = grants
+        self.rosters = rosters
+        self.claims = claims
+        self._rules = rules
         self._licenses = licenses
         self._codes = codes
         self._offers = offers
-        self._clock = clock
-        self.sharers: dict[str, _Sharers] = {}
-        """The clients of each shareable checkout, by checkout id."""
-        grants.watched, grants.on_end = self.sharers, self._stop_tracking_checkout
-        self._checkout_id_by_token: dict[str, str] = {}
-        self._uncounted: set[str] = set()
-        """The checkouts that cannot be offered until all their clients have been counted."""
-        self._join_counter = 0
-        self._pruned_s = -inf
+        self.sharers = rosters.by_id
+        """The roster of each checkout that is or may become shared, by checkout ID."""
+        self._memberships: dict[str, _Membership] = {}
+        self._numbers = itertools.count(1)
+        self._shareable_at_start: frozenset[str] | None = None
+        self._started_s = 0.0
         self.is_released: Callable[[LedgerCheckout], bool] = lambda _: False
-        """A hook that says whether a checkout's user has released it, which ends it for all its
-        clients.
-        """
+        """A hook that says whether a checkout's user has released it from another machine."""
+        rosters.listeners.append(self._update_offer)
+        context.peers.register(SHARERS_ENDED_RPC, lambda _, ids: rosters.record_ended(ids))
 
-    # -- who may share ----------------------------------------------------------------------
+    # -- the current rule ---------------------------------------------------------------------
 
     def is_shareable(self, feature: str) -> bool:
         """Return whether the license lets several clients use one seat of the feature."""
@@ -108,241 +129,341 @@ class SharedSeatManager:
         return modes is not None and SHARE in modes
 
     def sharing_attributes(self, feature: str, client: ClientInfo | None) -> SharingAttributes:
-        """Return the client's values for the attributes that decide who shares a seat.
-
-        The result is empty if the client cannot share.
-        """
-        if client is None or not self.is_shareable(feature):
-            return {}
-        kinds = self._required_attributes(feature)
-        names = {kind: getattr(client, kind) or "" for kind in kinds if kind in SHARE_ATTRIBUTES}
-        return names if len(names) == len(kinds) and all(names.values()) else {}
+        """Return the attributes that decide whom a client shares with, or {} if it cannot share."""
+        return select_attributes(self._rule(feature), client) if self.is_shareable(feature) else {}
 
     def missing_attributes(self, feature: str, client: ClientInfo | None) -> list[str]:
         """Return the attributes that the client would have to send in order to share a seat."""
-        kinds = self._required_attributes(feature) if self.is_shareable(feature) else []
-        return [
-            kind for kind in kinds if kind in SHARE_ATTRIBUTES and not getattr(client, kind, "")
-        ]
+        kinds = (kind for kind in self._rule(feature) if kind in SHARE_ATTRIBUTES)
+        return [kind for kind in kinds if not getattr(client, kind, "")]
 
     def is_shared_across_users(self, feature: str) -> bool:
         """Return whether clients of different users may share a seat of the feature."""
-        return self.is_shareable(feature) and "user" not in self._required_attributes(feature)
+        return self.is_shareable(feature) and "user" not in self._rule(feature)
 
-    def sharing_group(self, feature: str, count: int, names: SharingAttributes) -> str:
-        """Return the name of the group of clients that may share a seat with this client.
+    def _rule(self, feature: str) -> list[str]:
+        return share_attributes(self._licenses.terms.modes.get(feature, {}))
 
-        The name is derived from attributes such as user and host. Clients with merely similar
-        attributes may get the same name, so an equal name does not prove that they may share.
+    def _share_limit(self, feature: str) -> float:
+        return share_limit(self._licenses.terms.modes.get(feature, {}))
+
+    # -- new clients --------------------------------------------------------------------------
+
+    def make_mark(
+        self, request: SeatRequest, lost: TokenFields | None, terms_key: str
+    ) -> SharerMark | None:
+        """Return the mark for a new checkout's token, or None if its client cannot share.
+
+        A client that reacquires the `lost` checkout remains the same sharer.
         """
-        user, host = user_host_key(names.get("user", ""), names.get("host", ""))
-        common = {"user": user, "host": host}
-        parts = [common.get(kind, name.lower()) for kind, name in names.items()]
-        return make_group_name(SHARE, feature, count, parts) if names else ""
+        rule = tuple(self.sharing_attributes(request.feature, request.client))
+        if request.product is not None or not (rule or (lost and lost.sharer)):
+            return None
+        mark = mark_of(lost) if lost else self._new_mark(request.id)
+        may_share = self.claims.code_allows_sharing(request.id, request.feature, terms_key)
+        return structs.replace(mark, rule=rule if may_share else ())
+
+    def _new_mark(self, request_id: str) -> SharerMark:
+        id = f"{self._context.name} {self._grants.incarnation} {next(self._numbers)}"
+        return SharerMark(id, request_id, since_s=self._context.clock.wall())
+
+    def start_sharing(self, checkout: LedgerCheckout, client: ClientInfo | None) -> None:
+        """Open the roster of a checkout that has just been granted, if its client can share."""
+        if decode_trusted_token(checkout.token).sharer is not None:
+            self.rosters.open(checkout.id, [checkout.token], is_complete=True)
+            sharer = self.rosters.by_token[checkout.token]
+            if (demand := self._rules.quota_demand(checkout.feature, client)) is not None:
+                sharer.policy, sharer.keys = self._context.state.rights.policy, demand.keys
+
+    def build_join_request(
+        self, request: SeatRequest, client: ClientIdentity, options: AdmissionOptions
+    ) -> JoinRequest:
+        """Describe a request for whichever server has a seat that it could use."""
+        feature, who = request.feature, request.client or ANONYMOUS_CLIENT
+        names = {} if request.product else self.sharing_attributes(feature, request.client)
+        wanted = options.code_filter or filter_for_request(request)
+        join = JoinRequest(
+            sharing_group(feature, request.count, names),
+            feature,
+            0 if request.is_leveled else request.count,
+            client,
+            (who.project or "", who.display or "", request.version or None),
+            names,
+            options=wanted.options,
+            vendors=wanted.vendors,
+            product=request.product_name,
+            mark=mark_of(options.lost) if options.lost else self._new_mark(request.id),
+            policy=self._context.state.rights.policy,
+        )
+        if options.instead_of and (old := self._grants.token_issuer.verify(options.instead_of)):
+            join.instead_of = old.id, mark_of(old).id
+        if names and (demand := self._rules.quota_demand(feature, request.client)) is not None:
+            join.keys, join.limits = demand.keys, demand.limits
+        return join
+
+    def find_joinable_seat(self, join: JoinRequest) -> JoinableSeat | None:
+        """Return a seat here that a client may share, preferably one that needs no commit."""
+        found, (own_id, leaving) = None, join.instead_of
+        for id in (own_id, *self._offers.offered_checkout_ids(join.group)):
+            seat, membership = self._grants.ledger.get(id), self._memberships.get(id)
+            if seat is None or membership is None or membership.group != join.group:
+                continue
+            matches = all(attributes_match(join.names, names) for names in membership.names)
+            if not (join.names and matches and self._has_room(seat, leaving)):
+                continue
+            extension = self.claims.plan_extension(seat, join)
+            if extension is NO_EXTENSION:
+                return JoinableSeat(seat, extension)
+            if extension is not None:
+                found = found or JoinableSeat(seat, extension)
+        return found
+
+    def join(self, seat: LedgerCheckout, join: JoinRequest) -> StoredCheckout:
+        """Add a client to a shared checkout, and return the checkout with that client's token."""
+        listed = decode_trusted_token(seat.token)
+        key, is_proved = self._codes.terms_of(seat.id, listed), listed.is_proved
+        if group := self._codes.find_proving_group(seat.id, seat.feature, join.wanted, listed):
+            key, is_proved = group.key, True
+        mark = structs.replace(join.mark or self._new_mark(""), rule=tuple(join.names))
+        details = TokenDetails(*join.details, join.term, key, is_proved, sharer=mark)
+        roster, token = self.sharers[seat.id], self.rosters.issue_token(seat, join.client, details)
+        self.rosters.add(roster, token, join.policy, join.keys)
+        return with_token(seat, roster.sharers[mark.id].token)
+
+    def find_repeated(
+        self, id: str, feature: str, count: int, client: ClientIdentity
+    ) -> LedgerCheckout | None:
+        """Return the checkout, shared or not, that an earlier copy of a request has got here.
+
+        It has the client's own token. A sharer is renewed, since it counts its TTL from now.
+        """
+        known = find_client_checkout(self._grants.ledger, id, client)
+        sharer = self.rosters.by_request.get((id, client.id))
+        if sharer is not None and sharer.fields.requested == (feature, count):
+            seat = self.rosters.renew(sharer)
+            return seat and with_token(seat, sharer.token)
+        if known is None or not is_same_request(known, feature, count, client):
+            return None
+        if known.id not in self.sharers:
+            return known
+        listed = decode_trusted_token(known.token)
+        is_own = mark_of(listed).request == known.id and not self.has_ended(listed)
+        return self.record_heartbeat(known.token, known) if is_own else None
+
+    def list_offers(self, join: JoinRequest, instead_of: str) -> list[SeatOffer]:
+        """Return the other servers that may have a seat for a client."""
+        state, offers = self._context.state, self._offers.peer_offers(join.group)
+        if join.instead_of[0]:  # That seat is not advertised if it is full.
+            owner = locate_checkout(state, decode_trusted_token(instead_of))
+            if owner != self._context.name and owner in state.servers:
+                offers.insert(0, SeatOffer(owner, join.group, UNADVERTISED))
+        if any(state.rights.counts.get(key, 0) + join.count > most for key, most in join.limits):
+            return [offer._replace(is_at_limit=True) for offer in offers]
+        return offers
+
+    # -- present clients ----------------------------------------------------------------------
+
+    def find_checkout(self, token: str) -> LedgerCheckout | None:
+        """Return the local checkout, shared or not, for which a client holds a current token."""
+        sharer, ledger = self.rosters.by_token.get(token), self._grants.ledger
+        return ledger.find_by_token(token) if sharer is None else ledger.get(sharer.seat_id)
+
+    def record_heartbeat(self, token: str, listed: LedgerCheckout | None) -> LedgerCheckout | None:
+        """Note a heartbeat and return its checkout. `listed` is what the ledger has for it."""
+        if listed is not None and listed.id in self.sharers and token not in self.rosters.by_token:
+            self.rosters.add(self.sharers[listed.id], token)
+        sharer = self.rosters.by_token.get(token)
+        return listed if sharer is None else self.rosters.renew(sharer)
+
+    def find_by_old_token(self, fields: TokenFields) -> LedgerCheckout | None:
+        """Return the local checkout that a client is using, even if its token is outdated."""
+        checkout = find_client_checkout(self._grants.ledger, fields.id, fields.client)
+        if checkout is None:
+            return None
+        roster = self.refresh_sharing(checkout)
+        is_same = is_same_request(checkout, *fields.requested, fields.client)
+        if roster is None:
+            return checkout if is_same and not self.has_ended(fields) else None
+        if mark_of(fields).id in roster.sharers:
+            return checkout
+        if roster.is_complete or self.has_ended(fields):
+            return None
+        return checkout if is_same or self.is_former_sharer(checkout, fields) else None
+
+    def is_former_sharer(self, checkout: LedgerCheckout, fields: TokenFields) -> bool:
+        """Return whether a token may be from this shared seat, and not only have the same ID."""
+        listed, rule = decode_trusted_token(checkout.token), self._rule(checkout.feature)
+        return checkout.id in self.sharers and could_have_shared(listed, fields, rule)
+
+    def reissue_token(self, checkout: LedgerCheckout, fields: TokenFields) -> str:
+        """Renew a checkout from `find_by_old_token`, and return the client's current token."""
+        roster, id = self.sharers.get(checkout.id), mark_of(fields).id
+        if roster is None:
+            self._grants.renew(checkout)
+            return checkout.token
+        if id not in roster.sharers:
+            self.rosters.add(roster, self.rosters.reissue_token(checkout, fields))
+        self.rosters.renew(roster.sharers[id])
+        return roster.sharers[id].token
+
+    def may_have_other_clients(self, checkout: LedgerCheckout) -> bool:
+        """Return whether more than one client may be using a checkout."""
+        roster = self.refresh_sharing(checkout)
+        return roster is not None and (len(roster.sharers) > 1 or not roster.is_complete)
+
+    def remove_client(self, checkout: LedgerCheckout, token: str) -> bool:
+        """Remove a client from a checkout. Return whether others may still be using it."""
+        has_roster = self.refresh_sharing(checkout) is not None
+        return has_roster and self.rosters.remove(checkout, decode_trusted_token(token))
+
+    # -- former clients -----------------------------------------------------------------------
 
     def original_client_info(self, fields: TokenFields) -> ClientInfo:
         """Return the client identity from a checkout token, as the client first sent it."""
-        sent = _SHARER_SUFFIX.sub("", fields.client.id) if has_own_client_id(fields.client) else ""
-        return (
-            structs.replace(fields.client_info, id=sent)
-            if self.is_shareable(fields.feature)
-            else fields.client_info
-        )
+        may_share = fields.sharer or (self.is_shareable(fields.feature) and not fields.product)
+        return sent_client_info(fields) if may_share else fields.client_info
 
-    # -- seats ------------------------------------------------------------------------------
+    def has_left_seat(self, id: str, client: ClientIdentity) -> bool:
+        """Return whether a seat that others still share has the ID of a client's ended request."""
+        is_absent = id in self.sharers and (id, client.id) not in self.rosters.by_request
+        return is_absent and self._grants.tombstones.has_request_ended(id, client)
 
-    def start_sharing(
-        self, checkout: LedgerCheckout, client: ClientInfo | None, *, known: bool = True
-    ) -> None:
-        """Make a checkout available for sharing.
+    def has_ended(self, fields: TokenFields) -> bool:
+        """Return whether a token is that of a sharer that has checked in or was revoked."""
+        is_sharer = fields.sharer is not None or fields.id in self.sharers
+        return is_sharer and self.rosters.end_state(fields) is EndState.FINAL
 
-        Pass `known=False` if clients that this server does not know about may already be using it.
+    def is_held_or_lost(self, fields: TokenFields) -> bool:
+        """Return whether a token's client still has its seats here, or may reacquire them."""
+        return self.find_by_old_token(fields) is not None or self.end_state(fields) is EndState.LOST
+
+    def end_state(self, fields: TokenFields) -> EndState:
+        """Return how a client's use of a checkout, shared or not, has ended."""
+        tombstones, is_running = self._grants.tombstones, fields.id in self.sharers
+        if (fields.sharer or is_running) and not tombstones.is_permanently_ended(fields.id):
+            own = self.rosters.end_state(fields)
+            if own is not EndState.UNKNOWN or is_running:
+                return own
+        return tombstones.end_state_for_token(fields)
+
+    # -- seats without a roster ---------------------------------------------------------------
+
+    def inherit(self, checkout: LedgerCheckout) -> None:
+        """Start rebuilding the roster of a checkout that has arrived here without one."""
+        if self._may_be_shared(checkout):
+            self.rosters.open(checkout.id, (), is_complete=False)
+
+    def refresh_sharing(self, checkout: LedgerCheckout) -> Roster | None:
+        """Return a checkout's roster, after opening one if it needs one.
+
+        It may predate the license's `share` option, or be from a ledger file without rosters.
         """
-        names = self.sharing_attributes(checkout.feature, client)
-        if (
-            not names
-            or checkout.product is not None
-            or (known and not self._code_allows_sharing(checkout))
-        ):
-            return
-        self._stop_tracking_checkout(
-            checkout.id
-        )  # It may have gained clients before it could be offered.
-        group = self.sharing_group(checkout.feature, checkout.count, names)
-        sharers = self.sharers[checkout.id] = _Sharers(known, names, group)
-        if not known and self._share_limit(checkout.feature) < inf:
-            sharers.counted_s = self._clock.now() + self._grants.state.longest_ttl_s
-            self._uncounted.add(checkout.id)
-        self._update_offer(checkout, sharers)
-
-    def refresh_sharing(self, checkout: LedgerCheckout) -> None:
-        """Update which clients may share a checkout, to match the current license.
-
-        This also works for a checkout that was granted elsewhere or before a restart.
-        """
-        if not self.is_shareable(checkout.feature):
-            return
-        sharers = self.sharers.get(checkout.id)
-        if sharers is None or not sharers.group:
-            self.start_sharing(
-                checkout,
-                self.original_client_info(decode_trusted_token(checkout.token)),
-                known=False,
-            )
-            return
-        if list(sharers.attributes) != self._required_attributes(checkout.feature):
-            self._offers.discard(sharers.group, checkout.id)
-            sharers.attributes = self.sharing_attributes(
-                checkout.feature, self.original_client_info(decode_trusted_token(checkout.token))
-            )
-            sharers.group = self.sharing_group(checkout.feature, checkout.count, sharers.attributes)
-        self._update_offer(checkout, sharers)
-
-    def find_joinable_checkout(
-        self, group: str, names: SharingAttributes, wanted: CodeFilter
-    ) -> LedgerCheckout | None:
-        """Return a checkout of the sharing group that this client may share, or None."""
-        for id in self._offers.offered_checkout_ids(group):
-            checkout, sharers = self._grants.ledger.get(id), self.sharers.get(id)
-            if (
-                checkout is None
-                or sharers is None
-                or not (names and _attributes_match(names, sharers.attributes))
-            ):
-                continue
-            is_open = self.is_shareable(checkout.feature) and self._is_joinable(checkout, sharers)
-            if is_open and self._has_fitting_code(checkout, wanted):
-                return checkout
-        return None
-
-    def _has_fitting_code(self, checkout: LedgerCheckout, wanted: CodeFilter) -> bool:
-        """Return whether a shared checkout's license code gives a client what it requires."""
-        id, feature = checkout.id, checkout.feature
-        version, options = self._licenses.terms_for_checkout(id, feature)
-        if not (covers_version(version, wanted.version) and has_options(options, wanted.options)):
-            return False
-        if wanted.vendors is None or self._codes.select(feature, wanted).provable is None:
-            return True
+        roster = self.sharers.get(checkout.id)
+        if roster is not None or not self._may_be_shared(checkout):
+            return roster
         fields = decode_trusted_token(checkout.token)
-        group = self._codes.find_proving_group(id, feature, wanted, fields)
-        return group is not None and self._allows_sharing_rule(feature, group.code.program_options)
+        is_unknown = fields.sharer is not None or self._was_shareable_at_restart(checkout.feature)
+        # A token without an incarnation stands for a client that has left.
+        tokens = [checkout.token] if fields.incarnation else []
+        return self.rosters.open(checkout.id, tokens, is_complete=bool(tokens) and not is_unknown)
 
-    def _code_allows_sharing(self, checkout: LedgerCheckout) -> bool:
-        """Return whether the checkout's own license codes let it be shared."""
-        terms, feature = self._licenses.terms, checkout.feature
-        claim = self._grants.state.rights.held.get(checkout.id)
-        keys = [key for key, _ in claim.terms] if claim is not None else []
-        return all(
-            self._allows_sharing_rule(feature, terms.options_under(feature, key))
-            for key in keys or [decode_trusted_token(checkout.token).license_terms]
-        )
-
-    def _allows_sharing_rule(self, feature: str, options: dict[str, str]) -> bool:
-        """Return whether a code's options allow all the sharing that the feature's rule allows."""
-        rule, required = self._licenses.terms.modes.get(feature, {}), set(share_attributes(options))
-        is_covered = bool(required) and required.issubset(share_attributes(rule))
-        return is_covered and share_limit(rule) <= share_limit(options)
-
-    def join(
-        self, checkout: LedgerCheckout, client: ClientIdentity, details: TokenDetails | None
-    ) -> StoredCheckout:
-        """Add a client to a shared checkout, and return the checkout with that client's own token.
-
-        If the same request arrives twice, it gets two tokens. It then counts as two clients until
-        the unused token expires.
-        """
-        self._grants.renew(checkout)
-        self._join_counter += 1
-        token = self._issue_sharer_token(checkout, client, details, self._join_counter)
-        return StoredCheckout(
-            checkout.id, checkout.feature, checkout.count, token, checkout.granted_at_s
-        )
-
-    def record_sharer_heartbeat(self, token: str) -> LedgerCheckout | None:
-        """Record a heartbeat from a client that joined a shared checkout.
-
-        Return that checkout, or None if there is none.
-        """
-        id = self._checkout_id_by_token.get(token)
-        if id is None:
-            return None
-        self.sharers[id].tokens[token] = self._clock.now()
-        return self._grants.ledger.get(id)
-
-    def reissue_token(self, checkout: LedgerCheckout, fields: TokenFields) -> str:
-        """Return a current token for a client that sent an outdated one.
-
-        Return "" if the client cannot use `checkout`.
-        """
-        if is_same_request(checkout, *fields.requested, fields.client):
-            return checkout.token
-        if not self._is_sharer_token(checkout, fields):
-            return ""
-        self.refresh_sharing(checkout)
-        # A retried heartbeat gets the same token, so that it counts as one client.
-        number = zlib.crc32(f"{fields.server} {fields.incarnation}".encode())
-        return self._issue_sharer_token(checkout, fields.client, fields.details, number)
-
-    def token_matches_checkout(self, checkout: LedgerCheckout, fields: TokenFields) -> bool:
-        """Return whether the token is for this checkout, not for another with the same id."""
-        same = is_same_request(checkout, *fields.requested, fields.client)
-        return same or self._is_sharer_token(checkout, fields)
-
-    def may_have_other_clients(self, id: str) -> bool:
-        """Return whether clients other than the original one may be using the checkout."""
-        sharers = self.sharers.get(id)
-        return sharers is not None and (bool(sharers.tokens) or not sharers.all_known)
-
-    def remove_client(self, checkout: LedgerCheckout, token: str) -> bool:
-        """Remove the client with `token` from a checkout.
-
-        Return whether other clients may still be using it.
-        """
-        is_shareable = checkout.product is None and self.is_shareable(checkout.feature)
-        if checkout.id not in self.sharers and not is_shareable:
+    def _may_be_shared(self, checkout: LedgerCheckout) -> bool:
+        id, feature = checkout.id, checkout.feature
+        if checkout.product is not None or is_step_checkout(id) or id.startswith(LINGERING):
             return False
-        self.refresh_sharing(checkout)
-        sharers = self.sharers.setdefault(checkout.id, _Sharers(all_known=False))
-        if token in sharers.tokens:
-            del sharers.tokens[token], self._checkout_id_by_token[token]
-        else:
-            sharers.has_first = False
-        if sharers.has_first or sharers.tokens or not sharers.all_known:
-            self._update_offer(checkout, sharers)
+        fields = decode_trusted_token(checkout.token)
+        if fields.sharer is not None and fields.sharer.rule:
             return True
-        self._stop_tracking_checkout(checkout.id)
-        return False
+        if not self.is_shareable(feature):
+            return False
+        # A token without details does not show its client's project and display.
+        matches = fields.needs == "" or self.sharing_attributes(feature, sent_client_info(fields))
+        return bool(matches) and self.claims.code_allows_sharing(id, feature, fields.license_terms)
+
+    def _was_shareable_at_restart(self, feature: str) -> bool:
+        """Return whether clients may still rely on an earlier process's shared seats."""
+        features = self._note_start()
+        return (
+            feature in features and self._context.now() < self._started_s + self.rosters.timeout_s
+        )
+
+    def _note_start(self) -> frozenset[str]:
+        """Return the features that were shareable when this process entered service."""
+        if self._shareable_at_start is None:
+            self._shareable_at_start = frozenset(
+                filter(self.is_shareable, self._licenses.terms.modes)
+            )
+            self._started_s = self._context.now()
+        return self._shareable_at_start
 
     def tick(self) -> None:
-        """Do the periodic upkeep of shared checkouts.
+        """Do the periodic upkeep of rosters and claims, and report ended sharers to the peers."""
+        if self._grants.incarnation:
+            self._note_start()
+        self.rosters.tick()
+        self.claims.tick()
+        if ended := self.rosters.newly_ended:
+            self.rosters.newly_ended, peers = [], self._context.peers
+            for name in self._context.state.servers:
+                if name != self._context.name and peers.supports(name, SHARERS_ENDED_RPC):
+                    self._context.tasks.start(
+                        peers.try_call(name, SHARERS_ENDED_RPC, ended, _RPC_TIMEOUT_S)
+                    )
 
-        Forget clients that have stopped sending heartbeats. Let new clients join a checkout once
-        this server knows all of its current clients.
-        """
-        ledger, now = self._grants.ledger, self._clock.now()
-        for id in [id for id in self._uncounted if now >= self.sharers[id].counted_s]:
-            if (checkout := ledger.get(id)) is not None:
-                self._uncounted.remove(id)
-                self._update_offer(checkout, self.sharers[id])
-        if now >= self._pruned_s + _PRUNE_INTERVAL_S:
-            self._pruned_s = now
-            self._drop_silent_clients(
-                now
-                - checkout_expiry_time(
-                    0.0, self._grants.state.longest_ttl_s, self._grants.state.drift
-                )
-            )
+    # -- offers -------------------------------------------------------------------------------
 
-    def _drop_silent_clients(self, before_s: float) -> None:
-        """Remove clients from shared checkouts if they sent no heartbeat since `before_s`."""
-        for token, id in list(self._checkout_id_by_token.items()):
-            sharers, checkout = self.sharers[id], self._grants.ledger.get(id)
-            if checkout is not None and sharers.tokens[token] < before_s:
-                del sharers.tokens[token], self._checkout_id_by_token[token]
-                sharers.all_known = (
-                    False  # The client may only be suspended, and return with its token.
-                )
-                self._update_offer(checkout, sharers)
+    def review(self, checkout: LedgerCheckout) -> None:
+        """Decide again who may join a checkout, as after a change of the license."""
+        if self.refresh_sharing(checkout) is not None:
+            self._memberships[checkout.id].names = []
+            self._update_offer(checkout.id)
+
+    def _update_offer(self, id: str) -> None:
+        """Advertise a checkout as shareable if it has room for a client, or else withdraw it."""
+        if id not in self.sharers:
+            self._offers.discard(self._memberships.pop(id).group, id)
+            return
+        seat, membership = (
+            self._grants.ledger.get(id),
+            self._memberships.setdefault(id, _Membership()),
+        )
+        if seat is None:
+            return
+        names = membership.names = self._list_attributes(seat, membership.names)
+        group = sharing_group(seat.feature, seat.count, names[0]) if all(names) else ""
+        is_open = bool(group) and self._has_room(seat)
+        if group != membership.group or not is_open:
+            self._offers.discard(membership.group, id)
+        membership.group = group
+        if is_open and id not in self._offers.offered_checkout_ids(group):
+            self._offers.add(group, id)
+
+    def _list_attributes(
+        self, seat: LedgerCheckout, before: list[SharingAttributes]
+    ) -> list[SharingAttributes]:
+        """Return the distinct attributes of a seat's clients, given those `before` one change."""
+        found: list[SharingAttributes] = []
+        for sharer in reversed(self.sharers[seat.id].sharers.values()):
+            names = self.sharing_attributes(seat.feature, sent_client_info(sharer.fields))
+            if not found and before == [names]:
+                return before  # All were alike, and so is the newest.
+            if names not in found:
+                found.append(names)
+        listed = decode_trusted_token(seat.token)
+        return found or [self.sharing_attributes(seat.feature, sent_client_info(listed))]
+
+    def _has_room(self, seat: LedgerCheckout, leaving: str = "") -> bool:
+        """Return whether one more client may share a seat, once the sharer `leaving` has left."""
+        roster, limit = self.sharers[seat.id], self._share_limit(seat.feature)
+        if len(roster.sharers) - (leaving in roster.sharers) >= limit:
+            return False
+        # A complete roster is empty only while its seat is ending.
+        if not (roster.sharers if roster.is_complete else limit == inf):
+            return False
+        if self._memberships[seat.id].is_retired or self.is_released(seat):
+            return False
+        terms_key = decode_trusted_token(seat.token).license_terms
+        return self.claims.code_allows_sharing(seat.id, seat.feature, terms_key)
 
     # -- duplicate seats ----------------------------------------------------------------------
 
@@ -351,147 +472,37 @@ class SharedSeatManager:
 
         During a network outage, clients that could share one seat may end up with two, on different
         servers. The seat on the server whose name sorts first is kept.
-
-        Seats are not merged if they have a `share_limit`, may differ in product version, or count
-        against the quotas for license proofs or license terms.
         """
-        sharers, state = self.sharers.get(checkout.id), self._grants.state
+        membership, server = self._memberships.get(checkout.id), self._context.name
+        if membership is None or not membership.group or not self._may_merge(checkout):
+            return []
+        group = membership.group
+        elsewhere = self._offers.peer_offers(group)
+        found = sorted(
+            offer for offer in elsewhere if membership.is_retired or offer.server < server
+        )
+        if next(iter(self._offers.offered_checkout_ids(group)), checkout.id) != checkout.id:
+            found.append(SeatOffer(server, group, 0))
+        return found
+
+    def _may_merge(self, checkout: LedgerCheckout) -> bool:
+        """Return False if seats have a `share_limit`, or may differ in version, terms or proof."""
+        state = self._context.state
         seats, claim = (
             state.table.features.get(checkout.feature),
             state.rights.held.get(checkout.id),
         )
-        if (
-            sharers is None
-            or not sharers.group
-            or seats is None
-            or not self.is_shareable(checkout.feature)
-        ):
-            return []
-        if (
-            self._share_limit(checkout.feature) < inf
-            or len(seats.versions) > 1
-            or (claim and (claim.proved or claim.terms))
-        ):
-            return []
-        if self.is_released(checkout):
-            return []
-        elsewhere = self._offers.peer_offers(sharers.group)
-        found = sorted(
-            offer for offer in elsewhere if sharers.retired or offer.server < self._server
-        )
-        own = self.find_joinable_checkout(sharers.group, sharers.attributes, CodeFilter())
-        if own is not None and own.id != checkout.id:
-            found.append(SeatOffer(self._server, sharers.group, 0))
-        return found
+        if seats is None or len(seats.versions) > 1 or (claim and (claim.proved or claim.terms)):
+            return False
+        return self._share_limit(checkout.feature) == inf and not self.is_released(checkout)
 
     def retire_duplicate_seat(self, id: str) -> None:
         """Stop new clients from sharing a seat that duplicates one on another server."""
-        if (sharers := self.sharers.get(id)) is not None:
-            sharers.retired = True
-            self._offers.discard(sharers.group, id)
-
-    # -- bookkeeping ------------------------------------------------------------------------
-
-    def _is_below_share_limit(self, checkout: LedgerCheckout, sharers: _Sharers) -> bool:
-        return len(sharers.tokens) + sharers.has_first < self._share_limit(checkout.feature)
-
-    def _is_joinable(self, checkout: LedgerCheckout, sharers: _Sharers) -> bool:
-        """Return whether one more client may share the checkout."""
-        is_closed = sharers.retired or checkout.id in self._uncounted or self.is_released(checkout)
-        has_room = self._is_below_share_limit(checkout, sharers)
-        return has_room and not is_closed and self._code_allows_sharing(checkout)
-
-    def _update_offer(self, checkout: LedgerCheckout, sharers: _Sharers) -> None:
-        """Advertise a checkout as shareable if it has room for a client, or else withdraw it."""
-        if not self._is_joinable(checkout, sharers):
-            self._offers.discard(sharers.group, checkout.id)
-        elif sharers.group and checkout.id not in self._offers.offered_checkout_ids(sharers.group):
-            self._offers.add(sharers.group, checkout.id)
-
-    def _stop_tracking_checkout(self, id: str) -> None:
-        sharers = self.sharers.pop(id, None)
-        if sharers is not None:
-            self._offers.discard(sharers.group, id)
-            self._uncounted.discard(id)
-            for token in sharers.tokens:
-                del self._checkout_id_by_token[token]
-
-    def _issue_sharer_token(
-        self, checkout: LedgerCheckout, client: ClientIdentity, details: TokenDetails | None, number: int
-    ) -> str:
-        """Issue a token for one more client of the checkout, or "" if `share_limit` is reached."""
-        sharers = self.sharers.setdefault(checkout.id, _Sharers(all_known=False))
-        # Clients that identify themselves identically still need distinct tokens. Servers of older
-        # releases match a client only if its user and host are spelled like the original client's.
-        name, user, host, pid, app = client
-        kinds = self._required_attributes(checkout.feature)
-        user = checkout.client.user if "user" in kinds else user
-        host = checkout.client.host if "host" in kinds else host
-        owner = decode_trusted_token(checkout.token)
-        if details and owner.license_terms:
-            details = structs.replace(details, license_terms=owner.license_terms, is_proved=owner.is_proved)
-        token = self._grants.token_issuer.issue(
-            checkout.id,
-            checkout.feature,
-            checkout.count,
-            self._server,
-            self._grants.incarnation,
-            ClientIdentity(f"{name}+{number}", user, host, pid, app),
-            details,
-        )
-        is_counting = checkout.id in self._uncounted
-        if not (
-            token in sharers.tokens or is_counting or self._is_below_share_limit(checkout, sharers)
-        ):
-            return ""
-        sharers.tokens[token] = self._clock.now()
-        self._checkout_id_by_token[token] = checkout.id
-        self._update_offer(checkout, sharers)
-        return token
-
-    def _is_sharer_token(self, checkout: LedgerCheckout, fields: TokenFields) -> bool:
-        """Return whether the token's attributes show that its client shares the checkout."""
-        if checkout.feature != fields.feature or not self.is_shareable(checkout.feature):
-            return False
-        if checkout.product is not None or fields.product is not None:
-            return False
-        kinds = [
-            kind
-            for kind in self._required_attributes(checkout.feature)
-            if kind in _TOKEN_ATTRIBUTES
-        ]
-        first, other = (
-            _attributes_from_token(checkout.client, kinds),
-            _attributes_from_token(fields.client, kinds),
-        )
-        return all(first.values()) and _attributes_match(first, other)
-
-    def _required_attributes(self, feature: str) -> list[str]:
-        """Return the attributes that the license requires to match for clients to share a seat."""
-        return share_attributes(self._licenses.terms.modes[feature])
-
-    def _share_limit(self, feature: str) -> float:
-        return share_limit(self._licenses.terms.modes.get(feature, {}))
+        if id in self._memberships:
+            self._memberships[id].is_retired = True
+            self._update_offer(id)
 
 
-def _attributes_from_token(client: ClientIdentity, kinds: Sequence[str]) -> SharingAttributes:
-    """Return the client's values for the given attributes, as stored in its token."""
-    id, user, host, _, app = client
-    said = {"id": _SHARER_SUFFIX.sub("", id), "user": user, "host": host, "app": app}
-    return {kind: said[kind] for kind in kinds}
-
-
-def _attributes_match(names: SharingAttributes, others: SharingAttributes) -> bool:
-    """Return whether two clients' sharing attributes match.
-
-    Different spellings of the same user or host name count as a match.
-    """
-    same = {"user": is_same_user, "host": is_same_host}
-    return all(
-        same.get(kind, _equal_ignoring_case)(name, others.get(kind, ""))
-        for kind, name in names.items()
-    )
-
-
-def _equal_ignoring_case(name: str, other: str) -> bool:
-    return name.lower() == other.lower()
+def with_token(seat: LedgerCheckout, token: str) -> StoredCheckout:
+    """Return a shared checkout as the client with `token` sees it."""
+    return StoredCheckout(seat.id, seat.feature, seat.count, token, seat.granted_at_s)

@@ -92,9 +92,7 @@ class CheckoutTerminator:
                 else result
             )
         token = result.token or sent
-        checkout = self._grants.ledger.find_by_token(
-            token
-        ) or self._modes.sharing.record_sharer_heartbeat(token)
+        checkout = self._modes.sharing.find_checkout(token)
         if checkout is None:
             return result  # The checkout is shared on another server, which has already checked it.
         if self._may_be_released and self.releases.is_released(checkout.id, checkout.granted_at_s):

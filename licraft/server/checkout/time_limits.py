@@ -15,6 +15,7 @@ from licraft.core.prices import Product
 from licraft.schema.checkouts import AskNote, ClientInfo
 from licraft.schema.problems import TIME_LIMIT
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.consensus.replicated_state import ReplicatedState
 from licraft.server.seats.token_fields import CheckoutTerm, TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
@@ -58,18 +59,21 @@ class TimeLimitTracker:
         self._policy = rules.current
         self._rules_for_feature = self._policy.index_by_feature(VERB).groups_for
 
-    def new_checkout_term(
-        self, feature: str, client: ClientInfo | None, product: Product | None = None
+    def term_for_request(
+        self, request: SeatRequest, inherited: CheckoutTerm | None, instead_of: str
     ) -> CheckoutTerm | None:
-        """Return the start time and time limit for a checkout that starts now.
+        """Return the start time and time limit for a checkout that is granted now, if it has any.
 
-        Return None if no `max_time` rule covers the feature.
+        It keeps those of the checkout that it replaces, unless it got another alternative.
         """
-        return (
-            self._term_from_policy(feature, product, client, self._clock.wall())
-            if self.has_rule_for(feature, product)
-            else None
-        )
+        if inherited is not None and (
+            not instead_of or decode_trusted_token(instead_of).requested[0] == request.asked.feature
+        ):
+            return inherited
+        feature, product = request.feature, request.product
+        if not self.has_rule_for(feature, product):
+            return None
+        return self._term_from_policy(feature, product, request.client, self._clock.wall())
 
     def seconds_left(self, fields: TokenFields) -> float | None:
         """Return the seconds until a checkout reaches its time limit, or None if no limit applies.
@@ -106,15 +110,14 @@ class TimeLimitTracker:
         ):
             return None
         fields, now = decode_trusted_token(token), self._clock.wall()
-        term = self._current_checkout_term(
-            fields, fields.term.since_s if fields.term else checkout.granted_at_s
-        )
+        since_s = (fields.sharer.since_s if fields.sharer else 0.0) or checkout.granted_at_s
+        term = self._current_checkout_term(fields, fields.term.since_s if fields.term else since_s)
         if not term.time_s:
             return None
         ends_s = term.since_s + term.time_s
         if ends_s - now > term.warn_s + self.heartbeat_interval_s(term.time_s):
             return TimeLeft(ends_s - now)
-        key = checkout.id, fields.client.id, term.since_s, term.time_s
+        key = checkout.id, (fields.sharer or fields.client).id, term.since_s, term.time_s
         warned = self._warned.get(key)
         if warned is None:
             # A new or very short limit may have passed before any heartbeat could carry a warning.

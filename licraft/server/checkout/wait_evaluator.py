@@ -160,6 +160,8 @@ class WaitEvaluator:
             # Unlike other claims, that for a product cannot be shared with another server.
             while self._claimer.is_claimed_elsewhere(id) and ledger.get(id) is None:
                 id = client_specific_id(id, client)
+        while self._modes.sharing.has_left_seat(id, client):
+            id = client_specific_id(id, client)
         if not has_own_client_id(client):
             id = self._grants.choose_checkout_id(id, asked.feature, asked.count, client)
         return request if id == request.id else structs.replace(request, id=id)

@@ -21,9 +21,11 @@ from licraft.errors import NotExecuted
 from licraft.server.consensus.background_tasks import IntervalTimer
 from licraft.server.consensus.proposer import Proposer
 from licraft.server.consensus.server_lease import ServerLease
+from licraft.server.seats.checkout_ownership import find_client_checkout
 from licraft.server.seats.grant_times import PeerGrantTimes
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_file import SavedLedger
+from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.token_fields import NOBODY, TokenDetails, TokenFields
 from licraft.server.seats.tombstones import EndState
 from licraft.server.seats.transfer import transfer_checkouts
@@ -62,7 +64,9 @@ class CheckoutMover:
         proposer: Proposer,
         clock: Clock,
         grant_times: PeerGrantTimes,
+        rosters: SharerRosters,
     ) -> None:
+        self._rosters = rosters
         self._server = server
         self._now = clock.now
         self._grants = grants
@@ -210,6 +214,7 @@ class CheckoutMover:
             revoked=over and not self._grants.has_moved_away(event.id),
             since_s=given.granted_at_s if given else 0.0,
             product=given.product if given else None,
+            sharers=self._rosters.list_for_handover(given.id) if given else (),
         )
         ids = [given.id] if given else []
         transfer_checkouts(self._grants, self._proposer, ids, command, ends=False)
@@ -246,6 +251,10 @@ class CheckoutMover:
         self._grants.receive_checkout(
             event.feature, event.id, event.count, event.client, details, since_s, event.product
         )
+        if event.sharers and (
+            seat := find_client_checkout(self._grants.ledger, event.id, event.client)
+        ):
+            self._rosters.receive(seat, event.sharers)
 
     def reconcile_with_snapshot(self, seen_index: int) -> bool:
         """Drop the local checkouts that a Raft snapshot shows to have moved to other servers.
@@ -310,6 +319,7 @@ class CheckoutMover:
         `recalled` means that the ledger was loaded from disk, in which case all moves since it was
         written are replayed.
         """
+        self._rosters.restore_saved()
         for event in self._buffered_moves if recalled else ():
             if event.server == self._server:
                 self._receive_checkout(event, None)

@@ -94,8 +94,9 @@ class GrantManager:
         self.return_to_booking: Callable[[LedgerCheckout], None] = lambda _: None
         # Called before a checkout is proposed to leave this server (see `QuotaClaimer`).
         self.before_handover: Callable[[str], None] = lambda _: None
-        # Called when a checkout whose id is in `watched` leaves the ledger (see
-        # `SharedSeatManager`).
+        # Called when a checkout whose id is in `watched` is revoked, and when it leaves the ledger
+        # (see `SharerRosters`).
+        self.on_revoke: Callable[[str], None] = lambda _: None
         self.on_end: Callable[[str], None] = lambda _: None
         self.watched: Container[str] = ()
 
@@ -440,6 +441,8 @@ class GrantManager:
         """
         known = self.ledger.get(id)
         self.tombstones.mark_permanently_ended(id, known.client if known is not None else None)
+        if id in self.watched:
+            self.on_revoke(id)
         return self.checkin(id, EventKind.REVOKED) is not None
 
     def expire_checkouts(self) -> bool:
@@ -550,7 +553,9 @@ class GrantManager:
         claim = self.state.rights.held.get(id) if is_step_checkout(id) and not details else None
         if claim is not None:  # A job step that loses its seats must get the same kind again.
             terms = claim.terms[0][0] if claim.terms else ""
-            details = TokenDetails("", "", claim.version or None, None, terms, claim.proved, product)
+            details = TokenDetails(
+                "", "", claim.version or None, None, terms, claim.proved, product
+            )
         elif product is not None and (details is None or details.product is None):
             details = TokenDetails(product=product)
         if known is not None:

@@ -71,6 +71,18 @@ class EndEntry(msgspec.Struct, tag="-", array_like=True, gc=False):
     id: str
 
 
+class RosterEntry(msgspec.Struct, tag="r", array_like=True, gc=False):
+    """A ledger file line with the tokens of clients that joined or left a shared checkout.
+
+    It is written only from state version 5 on, after which no earlier release reads the file.
+    """
+
+    id: str
+    joined: tuple[str, ...]
+    left: tuple[str, ...]
+    is_complete: bool
+
+
 class MovedIndexEntry(msgspec.Struct, tag="m", array_like=True, gc=False):
     """A ledger file line that holds a Raft log index.
 
@@ -96,5 +108,5 @@ CLEAN_SHUTDOWN_LINE = b'{"type":"orderly"}\n'
 encode_lines = msgspec.json.Encoder().encode_lines
 decode_header = msgspec.json.Decoder(LedgerHeader).decode
 decode_lines = msgspec.json.Decoder(
-    StoredCheckout | LegacyGrantEntry | EndEntry | MovedIndexEntry | IncarnationEntry
+    StoredCheckout | LegacyGrantEntry | EndEntry | RosterEntry | MovedIndexEntry | IncarnationEntry
 ).decode_lines

@@ -30,6 +30,7 @@ from licraft.server.seats.ledger_entries import (
     LedgerHeader,
     LegacyGrantEntry,
     MovedIndexEntry,
+    RosterEntry,
     StoredCheckout,
     decode_header,
     decode_lines,
@@ -77,6 +78,14 @@ class SavedLedger:
         return self.incarnation == last_incarnation and (self.clean_shutdown or same_boot)
 
 
+class SavedRoster:
+    """The tokens of a shared checkout's clients, as the ledger file has them."""
+
+    def __init__(self) -> None:
+        self.tokens: dict[str, None] = {}
+        self.is_complete = False
+
+
 class LedgerFile:
     """Reads, appends to and compacts `record.log`, the on-disk copy of the checkout ledger."""
 
@@ -84,6 +93,7 @@ class LedgerFile:
         self._path = path
         self.boot = boot
         self._loaded_bytes = 0
+        self.rosters: dict[str, SavedRoster] = {}
         # The descriptors that receive every line: the current file, a rewrite in progress, or both.
         self._files: list[int] = []
         self._uncopied: Iterator[Iterable[LedgerCheckout]] | None = None
@@ -126,6 +136,9 @@ class LedgerFile:
                                 live[line.id] = line
                             case EndEntry():
                                 live.pop(line.id, None)
+                                self.rosters.pop(line.id, None)
+                            case RosterEntry():
+                                self._apply_roster_change(line)
                             case LegacyGrantEntry() as g:
                                 feature = features.setdefault(g.feature, g.feature)
                                 live[g.id] = StoredCheckout(
@@ -206,9 +219,14 @@ class LedgerFile:
                 self._finish_rewrite()
             return
         self.flush()
-        lines: list[LedgerCheckout] = []
+        lines: list[object] = []
         for part in self._uncopied:
-            lines += part
+            for checkout in part:
+                lines.append(checkout)
+                if (saved := self.rosters.get(checkout.id)) is not None:
+                    lines.append(
+                        RosterEntry(checkout.id, tuple(saved.tokens), (), saved.is_complete)
+                    )
             if len(lines) >= _REWRITE_BATCH_SIZE:
                 break
         else:
@@ -255,6 +273,19 @@ class LedgerFile:
         """Buffer a line for a granted checkout. Call `flush` before sending its response."""
         if self._files:
             self._unwritten.append(checkout)
+
+    def append_roster_change(self, change: RosterEntry) -> None:
+        """Buffer a line saying that clients have joined or left a shared checkout."""
+        self._apply_roster_change(change)
+        if self._files:
+            self._unwritten.append(change)
+
+    def _apply_roster_change(self, change: RosterEntry) -> None:
+        saved = self.rosters.setdefault(change.id, SavedRoster())
+        saved.is_complete = change.is_complete
+        saved.tokens.update(dict.fromkeys(change.joined))
+        for token in change.left:
+            saved.tokens.pop(token, None)
 
     # The next two buffer plain (tag, field) tuples, which is faster than creating structs.
 

@@ -16,6 +16,9 @@ from typing import NamedTuple
 from licraft.core.commands import OfferSeats
 from licraft.server.consensus.replicated_state import ReplicatedState
 
+UNADVERTISED = -1
+"""The `SeatOffer.made_at` of a seat that a request knows of without an announcement."""
+
 
 class SeatOffer(NamedTuple):
     """A server's announcement that it has a seat that certain clients may share or reuse.
@@ -26,6 +29,8 @@ class SeatOffer(NamedTuple):
     server: str
     group: str
     made_at: int
+    is_at_limit: bool = False
+    """Whether the requester has reached a limit. It tries the offer again when that changes."""
 
 
 def make_group_name(*parts: object) -> str:

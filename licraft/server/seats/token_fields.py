@@ -23,6 +23,18 @@ class CheckoutTerm(msgspec.Struct, array_like=True, frozen=True, gc=False):
     warn_s: float = 0.0
 
 
+class SharerMark(msgspec.Struct, array_like=True, frozen=True, gc=False):
+    """Identifies one client of a shared seat in all its tokens, whichever servers issue them."""
+
+    id: str
+    request: str
+    """The checkout ID that its request asked for, or "" if that is unknown."""
+    rule: tuple[str, ...] = ()
+    """The attributes that had to match when it got the seat, if the seat could be shared."""
+    since_s: float = 0.0
+    """The wall-clock time at which it got the seat, or 0 if that is unknown."""
+
+
 class TokenDetails(msgspec.Struct, frozen=True, gc=False):
     """The optional fields of a token (see `TokenFields`). A plain checkout's token has none."""
 
@@ -33,6 +45,7 @@ class TokenDetails(msgspec.Struct, frozen=True, gc=False):
     license_terms: str = ""
     is_proved: bool = False
     product: Product | None = None
+    sharer: SharerMark | None = None
 
 
 def client_fields(info: ClientInfo | None) -> ClientIdentity:
@@ -46,7 +59,7 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     """The contents of a checkout token: the checkout and the server that granted it.
 
     The token also names that server's period of service (its incarnation). Servers of version 0.1
-    omit the fields after `client`.
+    omit the fields after `client`, and those before state version 5 ignore `sharer`.
     """
 
     version: int
@@ -65,6 +78,7 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
     """The key of the terms under which the seats were granted, if they differ or were proved."""
     is_proved: bool = False
     product: Product | None = None
+    sharer: SharerMark | None = None
 
     @property
     def requested(self) -> tuple[str, int]:
@@ -94,4 +108,5 @@ class TokenFields(msgspec.Struct, array_like=True, gc=False):
             self.license_terms,
             self.is_proved,
             self.product,
+            self.sharer,
         )

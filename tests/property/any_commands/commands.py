@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from licraft.core import commands as core
 from licraft.core import commands as site
 from licraft.core.allocation_table import AllocationTable, FeatureSeats, PendingBorrow
+from licraft.core.claim_commands import RekeyClaim, RenameClaim
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.ldap_groups import LdapGroupStatus, LdapSync
 from licraft.core.leveling import make_member
@@ -478,6 +479,17 @@ PLAUSIBLE: dict[type[core.Command], Callable[[Scene], core.Command]] = {
         products={id: demand.claim} if (demand := s.product_demand) else {},
     ),
     site.EndRights: lambda s: site.EndRights(s.server.name, (s.id, s.id)),
+    RenameClaim: lambda s: RenameClaim(s.server.name, s.pick(s.state.rights.held, "a"), s.id),
+    RekeyClaim: lambda s: RekeyClaim(
+        s.server.name,
+        s.id,
+        s.feature,
+        s.few,
+        s.state.rights.policy,
+        s.keys,
+        s.keys,
+        s.one_of((), (("a", 2),)),
+    ),
     # Pool-held seats
     site.KeepSeats: lambda s: site.KeepSeats(
         s.server.name,

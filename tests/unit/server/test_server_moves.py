@@ -23,6 +23,7 @@ from licraft.server.seats.grant_times import PeerGrantTimes
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.ledger_file import LedgerFile, SavedLedger
+from licraft.server.seats.sharer_rosters import SharerRosters
 from licraft.server.seats.token_fields import TokenFields
 from licraft.server.seats.tombstones import Tombstones
 from licraft.testing import ManualClock
@@ -92,6 +93,7 @@ class Bench:
             cast(Proposer, self.commands),
             self.clock,
             PeerGrantTimes(events),
+            SharerRosters(self.grants, self.log, self.clock),
         )
         if incarnation:
             self.grants.start_incarnation(incarnation, None, 0)

@@ -1,0 +1,70 @@
+"""Rules that keep the quota claims of shared and lingering seats in step with their holders."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from licraft.core.admission import Quota, find_shortage
+from licraft.core.claim_commands import RekeyClaim, RenameClaim
+from licraft.core.command_outcomes import (
+    DONE,
+    NO_EFFECT,
+    CommandOutcome,
+    DenialCode,
+    refused_outcome,
+)
+from licraft.core.commands import TakeRight
+from licraft.core.events import Event, GroupChanged, QuotasChanged
+from licraft.core.quota import QuotaClaim
+from licraft.core.rules.quota import is_recounting
+from licraft.core.rules.registry import rule_for
+from licraft.core.state import PoolState
+
+
+@rule_for(RenameClaim)
+def rename_claim(state: PoolState, command: RenameClaim, events: list[Event]) -> CommandOutcome:
+    """Give a claim another ID. It keeps its counters and its place in a group."""
+    rights, id, new_id = state.rights, command.id, command.new_id
+    claim = rights.held.get(id)
+    if claim is None or claim.servers != (command.server,):
+        return NO_EFFECT
+    if new_id in rights.held or new_id in state.kept or id in state.kept:
+        return NO_EFFECT
+    rights.held[new_id] = rights.held.pop(id)
+    if (group := rights.groups.get(claim.group)) is not None:
+        members = tuple(new_id if each == id else each for each in group.members)
+        rights.groups[claim.group] = replace(group, members=members)
+        events.append(GroupChanged(claim.group, (new_id,)))
+    return DONE
+
+
+@rule_for(RekeyClaim)
+def rekey_claim(state: PoolState, command: RekeyClaim, events: list[Event]) -> CommandOutcome:
+    """Add a shared seat to counters of the policy, and remove it from others."""
+    rights, id = state.rights, command.id
+    claim = rights.held.get(id) or QuotaClaim((command.server,), command.feature, command.count)
+    is_own = command.server in claim.servers and id not in state.kept
+    is_valid = claim.count > 0 and claim.feature in state.table.features
+    if not (is_own and is_valid and rights.policy and rights.policy == command.policy):
+        return NO_EFFECT
+    if command.limits and is_recounting(state):
+        return NO_EFFECT
+    if (full := find_full_limit(state, command)) is not None:
+        return refused_outcome(DenialCode.LIMIT_REACHED, full.used)
+    keys = dict.fromkeys(key for key in claim.keys + command.added if key not in command.removed)
+    rights.remove_claim(id)
+    rights.add_claim(id, replace(claim, keys=tuple(keys)))
+    if command.removed:
+        events.append(QuotasChanged(command.removed))
+    return DONE
+
+
+def find_full_limit(state: PoolState, command: RekeyClaim) -> Quota | None:
+    """Return a limit that does not count a shared seat yet, and has no room for it."""
+    id, known = command.id, state.rights.held.get(command.id)
+    limits = tuple(each for each in command.limits if known is None or each[0] not in known.keys)
+    if not limits or command.feature not in state.table.features:
+        return None
+    return find_shortage(
+        state, TakeRight("", id, command.feature, command.count, command.policy, (), limits, ())
+    )
