@@ -236,7 +236,8 @@ class CheckoutDryRun:
             return self._simulate_seat_reuse(request, way, seats)
         waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
         is_blocked, refusal = await self._is_blocked_by_quota(waiter, request, way), None
-        if way.demand is not None and is_blocked:
+        can_fit = request.count <= self._admission.count_obtainable_seats(request.feature)
+        if way.demand is not None and is_blocked and can_fit:
             refusal = self._rights.predict_denial(request, way.demand, way.checkout)
         if refusal is not None and refusal.code != DenialCode.NO_SEATS:
             return _denied_result(request, refusal)
