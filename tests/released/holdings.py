@@ -113,6 +113,7 @@ GRANTED = (
     ("eve", {"feature": "mesh", "version": "1"}),
     ("eve", {"feature": "cam"}),
     ("ann", {"feature": "view"}),
+    ("ann", {"feature": "plot"}),
     ("ann", {"feature": "pre"}),
     ("ann", {"feature": "draw"}),
     ("ann", {"feature": "cad", "booking": "job"}),

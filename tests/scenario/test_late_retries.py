@@ -105,6 +105,27 @@ async def test_a_first_attempt_does_not_queue_behind_its_retry(server):
         assert (await retry)[0] == 201
 
 
+@any_server
+@pytest.mark.parametrize("other_at", ["alpha", "gamma"])
+@pytest.mark.parametrize("joins", [False, True], ids=["first client", "later client"])
+@pytest.mark.parametrize("end", ["leaves first", "leaves last", "revoked"])
+async def test_retries_add_no_client_to_a_shared_seat(server, other_at, joins, end):
+    other = replace(PLAIN, id="job-2", client=replace(ANN, id="her other program"))
+    async with licensed_pool("shared") as pool:
+        attempts = [("alpha", PLAIN), (other_at, other)][:: -1 if joins else 1]
+        tokens = {request.id: (await send(pool, at, request))[1] for at, request in attempts}
+        assert await send(pool, server, retry=True) == (200, tokens[PLAIN.id])
+        if end == "revoked":
+            at, first = attempts[0]
+            assert pool.server(at).grants.revoke(first.id)
+        else:
+            await pool.checkin("alpha", *(tokens[other.id] if end == "leaves last" else ()))
+            await pool.checkin("alpha", *tokens[PLAIN.id])
+        assert await send(pool, server, retry=True) == REFUSED
+        await pool.checkin("alpha", *tokens[other.id])
+        assert await held(pool) == []
+
+
 async def test_a_retry_that_missed_the_grant_does_not_get_the_seat_at_its_checkin():
     async with licensed_pool() as pool:
         _, tokens = await send(pool, "gamma")
