@@ -199,7 +199,9 @@ class ClientComponents:
             pricing,
         )
         checkins = CheckinProcessor(context, grants, seats.ledger_sync, seat_modes, quotas)
-        remote = RemoteSeatBroker(context, lease, grants, moves, responses, seat_modes, checkins)
+        remote = RemoteSeatBroker(
+            context, lease, grants, moves, responses, seat_modes, checkins, quotas
+        )
         self.demand = DemandPublisher(context, grants, codes, leased)
         self.acquirer = acquirer = SeatAcquirer(
             context,
@@ -289,6 +291,7 @@ class ClientComponents:
             codes,
             pricing,
             checkouts.checkout_for_offline,
+            remote,
         )
         self.bookings = BookingManager(
             context, grants, responses, self.multi_feature, events, pricing

@@ -142,6 +142,8 @@ class CheckoutDryRun:
         """Simulate each way to pay for a product, and report the one that a checkout would take."""
         checks, quotes = [], []
         for way in ways:
+            if way.is_leveled:  # A lingering member of its group may change its cost.
+                await self._remote.find_lingering_ids(way)
             request = self._admission.update_price(way, client_fields(client), DEFAULT_OPTIONS)
             if isinstance(request, Problem):
                 return _denied_result(request_own_seats(asked), request)
@@ -215,11 +217,11 @@ class CheckoutDryRun:
             if paid is None or paid.price is None or paid.price.key != key:
                 return True
             plan = self._admission.admit(paid, who)
-            if isinstance(plan, Problem) or (plan.needs_seats and paid.count > units):
+            if isinstance(plan, Problem) or (
+                plan.needs_seats and paid.count > units + plan.takeover.seats
+            ):
                 return True
-            return bool(
-                plan.demand and self._rights.predict_denial(paid, plan.demand, plan.checkout)
-            )
+            return bool(plan.demand and self._standings.quotas.find_denial(paid, plan))
 
         return bisect_left(range(1, MAX_COUNT + 1), True, key=is_denied)
 
@@ -228,17 +230,20 @@ class CheckoutDryRun:
         seats = self._context.state.table.features.get(request.feature)
         if seats is None:
             return _denied_result(request, self._explain_missing_feature(request))
-        way = self._admission.admit(request, client_fields(client))
+        who = client_fields(client)
+        way = self._admission.admit(request, who)
+        if isinstance(way, GrantPlan) and way.offers:
+            shared = await self._remote.dry_run_offers(request, who, way.offers)
+            way = shared or self._admission.admit(request, who)
         if isinstance(way, Problem):
             return _denied_result(request, way)
-        way = await self._remote.dry_run_offers(request, client_fields(client), way)
         if not way.needs_seats:
             return self._simulate_seat_reuse(request, way, seats)
         waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
         is_blocked, refusal = await self._is_blocked_by_quota(waiter, request, way), None
         can_fit = request.count <= self._admission.count_obtainable_seats(request.feature)
         if way.demand is not None and is_blocked and can_fit:
-            refusal = self._rights.predict_denial(request, way.demand, way.checkout)
+            refusal = self._standings.quotas.find_denial(request, way)
         if refusal is not None and refusal.code != DenialCode.NO_SEATS:
             return _denied_result(request, refusal)
         check = await self._simulate_search(waiter, request, way, seats, is_blocked=is_blocked)
@@ -271,8 +276,10 @@ class CheckoutDryRun:
         if seats.is_unlimited:  # Report the most that a checkout can ask for.
             local = min(local, max(count, MAX_COUNT))
         if way.demand is not None:
-            local = self._rights.max_claimable_seats(
-                request, way.demand, min(local, count - 1) if is_blocked else local
+            most = min(local, count - 1) if is_blocked else local
+            freed, old_ids = min(most, way.takeover.group_units), way.takeover.claim_ids
+            local = freed + self._rights.max_claimable_seats(
+                request, way.demand, most - freed, old_ids
             )
         unused = self._add_seats_in_other_pools(request, way, local)
         servers = [self._grants.lendable_seats(feature), *others.values()]
@@ -371,7 +378,7 @@ class CheckoutDryRun:
         holder after a checkin). A product that costs no further units needs neither.
         """
         feature, count = request.feature, request.count
-        refusal = way.demand and self._rights.predict_denial(request, way.demand, way.checkout)
+        refusal = way.demand and self._standings.quotas.find_denial(request, way)
         if refusal:
             return _denied_result(request, refusal)
         in_use = seats.leveled + sum(

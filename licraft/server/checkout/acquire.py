@@ -255,7 +255,7 @@ class SeatAcquirer:
                     self._undelivered.abandon(id)
         if attempt.claimed_ids and not isinstance(done, Granted):
             await self._wait_for_release(attempt.claimed_ids)
-        attempt.pinned_claim_ids, attempt.remote_shares = [], {}
+        attempt.pinned_claim_ids, attempt.remote_shares, attempt.replaced_ids = [], {}, {}
         attempt.claimed_ids, attempt.booked_ids, attempt.offered_groups = set(), {}, set()
         return done
 
@@ -353,6 +353,10 @@ class SeatAcquirer:
     async def _commit_all_then_grant(
         self, attempt: AcquireAttempt, plans: GrantPlans
     ) -> Granted | Setback:
+        if any(plan.takeover.ended for _, plan in plans) and (
+            setback := await self.remote.collect_lingering_seats(attempt, plans)
+        ):
+            return setback
         # Join remote shared seats last, because undoing that takes another RPC.
         for request, plan in sorted(plans, key=lambda each: each[1].kind is GrantKind.TRY_OFFERS):
             if setback := await self._commit_prerequisites(attempt, request, plan):
@@ -499,7 +503,7 @@ class SeatAcquirer:
             return Denied(request, denial)
         # The log may contain checkins that this server has not applied yet, so propose the claim
         # and let the state machine decide. A leveled claim cannot be made without its seats.
-        if request.is_leveled or plan.earlier:
+        if request.is_leveled or plan.earlier or plan.takeover.ended:
             attempt.was_rejected = True
             await self._claimer.catch_up()
             return RETRY
@@ -547,7 +551,7 @@ class SeatAcquirer:
                 if request.count and not attempt.has_seats_for(request):
                     return RETRY
                 attempt.hand_over_seats(request)
-            old_ids = plan.list_replaced_ids()
+            old_ids = attempt.replaced_ids[id] = plan.takeover.claim_ids
             ids = [id, *old_ids]
             attempt.pinned_claim_ids += ids
             self._claimer.pin_claims(ids)
@@ -630,7 +634,22 @@ class SeatAcquirer:
             return RETRY
         if not all(map(attempt.has_seats_for, list_needed_seats(plans))):
             return RETRY
+        if not all(self._can_take_over(attempt, request, plan) for request, plan in plans):
+            return RETRY
+        for old in [old for _, plan in plans for old in plan.takeover.ended]:
+            attempt.take_over(old)
+            self._modes.lingering.withdraw(old.id)
+            self._claimer.release_stale_claims([old.id])
         return Granted([self._grant_one_feature(attempt, request, way) for request, way in plans])
+
+    def _can_take_over(
+        self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
+    ) -> bool:
+        """Return whether the checkouts that a part and its claim rely on are still here to end."""
+        takeover, ledger = plan.takeover, self._grants.ledger
+        if takeover.group_units or any(ledger.get(old.id) is not old for old in takeover.ended):
+            return False
+        return all(id in takeover.claim_ids for id in attempt.replaced_ids.get(request.id, ()))
 
     def _grant_one_feature(
         self, attempt: AcquireAttempt, request: SeatRequest, plan: GrantPlan
@@ -652,15 +671,11 @@ class SeatAcquirer:
             ),
             self._modes.sharing,
         )
-        if checkout is None or plan.needs_seats:
+        if checkout is None or plan.takeover.ended:
             now = self._context.now()
             waited_s = now - attempt.waiter.began_s if attempt.has_waited else 0.0
             at_cap = attempt.has_just_waited_at_cap(request.product_name, now)
             checkout = attempt.grant(request, details, waited_s, at_cap)
-        elif kind is GrantKind.REPLACE:
-            checkout = self._grants.replace_checkout(
-                checkout, id, request.count, acquire_request.client, details
-            )
         else:
             self._grants.renew(checkout)
             return AcquiredCheckout(

@@ -153,6 +153,8 @@ class AcquireAttempt:
         """
         self.claimed_ids: set[str] = set()
         """The checkouts for which a quota claim has been committed in this pass."""
+        self.replaced_ids: dict[str, tuple[str, ...]] = {}
+        """For each claim of this pass, the claims in whose place it was judged."""
         self.ldap_generation = 0
         """The `PolicyEvaluator.ldap_generation` at the start of this pass."""
         self.booked_ids: dict[str, str] = {}
@@ -183,6 +185,14 @@ class AcquireAttempt:
             queue.received = max(0, queue.received - request.count)
             held = self._seats_set_aside.get(request.feature, 0)
             self._seats_set_aside[request.feature] = held + request.count
+
+    def take_over(self, old: LedgerCheckout) -> None:
+        """End a checkout, and hold its seats for this request."""
+        if self._incarnation != self._grants.incarnation:
+            self._incarnation, self._seats_set_aside = self._grants.incarnation, {}
+        self._grants.end_for_successor(old)
+        self._grants.queue(old.feature).set_aside += old.count
+        self._seats_set_aside[old.feature] = self._seats_set_aside.get(old.feature, 0) + old.count
 
     def has_seats_for(self, request: SeatRequest) -> bool:
         """Return whether this attempt holds enough unused seats to grant `request`.

@@ -15,10 +15,8 @@ from msgspec import structs
 from licraft.core.allocation_table import FeatureSeats
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.command_outcomes import DenialCode
-from licraft.core.ledger import LedgerCheckout
 from licraft.core.license import CodeStatus
 from licraft.core.named_user_commands import TakePlaces
-from licraft.core.pool_held_seats import is_step_checkout
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.problems import Problem
@@ -26,7 +24,6 @@ from licraft.server.checkout.denial_helpers import build_feature_denial
 from licraft.server.checkout.grant_plan import (
     DEFAULT_OPTIONS,
     FAST_PATH_PLAN,
-    TAKE_UNUSED_PLAN,
     AdmissionOptions,
     GrantKind,
     GrantPlan,
@@ -324,26 +321,8 @@ class AdmissionController:
             and each.member.group == new.member.group
             and not self._claimer.has_joined(each)
         ]
-        old = self._find_old_checkout(new, client, options)
+        old = self._modes.takeovers.find_predecessor(new, client, options)
         return self.pricing.with_group_cost(new, old.id if old else "", members)
-
-    def _find_old_checkout(
-        self, request: SeatRequest, client: ClientIdentity, options: AdmissionOptions
-    ) -> LedgerCheckout | None:
-        """Return the checkout that a request replaces, or whose lingering seats it can reuse."""
-        if options.instead_of:
-            return self._find_replaceable_checkout(options.instead_of)
-        seats, product = (
-            self._replicated.state.table.features.get(request.feature),
-            request.product,
-        )
-        if seats is None or seats.excess_seats:
-            return None
-        count = 0 if product is not None and product.is_leveled else request.count
-        wanted = options.code_filter or filter_for_request(request)
-        return self._modes.lingering.find_lingering_checkout(
-            request.feature, count, client, wanted, request.product_name
-        )
 
     def _build_grant_plan(
         self,
@@ -384,68 +363,36 @@ class AdmissionController:
         claim_id: str,
     ) -> GrantPlan:
         """Plan a checkout of its own for a request, from unused seats or those that it replaces."""
-        feature, instead_of, shares = request.feature, options.instead_of, options.may_share
-        is_plain = self._modes.can_use_fast_path(feature)
-        wanted, product = options.code_filter or filter_for_request(request), request.product
-        old = self._find_old_checkout(request, client, options)
-        fits = old is not None and old.feature == feature and old.count >= request.count
-        if product is not None and product.is_leveled and request.count:
-            fits = False  # The units go to the pool, so they must be unused.
-        takes = (not fits or bool(seats.excess_seats)) and request.count > 0
-        has_quota = (
+        modes, demand = self._modes, self._find_demand(request, seats, options, claim_id)
+        takeover = modes.takeovers.plan(request, client, options, demand)
+        if demand is not None and options.instead_of:
+            demand = modes.sharing.claims.credit_leaver(demand, options.instead_of)
+        may_linger = not (takeover.is_settled or modes.can_use_fast_path(request.feature))
+        group = modes.lingering.linger_group(request) if may_linger else ""
+        kind = GrantKind.REPLACE if takeover.ended else GrantKind.TAKE_UNUSED
+        return GrantPlan(
+            kind if demand is None else GrantKind.CLAIM_QUOTA,
+            takeover.ended[0] if takeover.ended else None,
+            demand,
+            needs_seats=request.count > takeover.seats,
+            groups=(group,) if group else (),
+            offers=tuple(modes.offers.peer_offers(group)) if group else (),
+            takeover=takeover,
+        )
+
+    def _find_demand(
+        self, request: SeatRequest, seats: FeatureSeats, options: AdmissionOptions, claim_id: str
+    ) -> QuotaDemand | None:
+        """Return the quota claim that a request has yet to commit, if any."""
+        if not (
             options.code_filter is not None
             or self._replicated.state.rights.policy
+            or request.product is not None
             or self._has_license_quota(request, seats)
-            or product is not None
-        )
-        demand = self._claimer.required_claim(request, wanted, claim_id) if has_quota else None
-        if demand is not None and instead_of and old is None:
-            demand = self._modes.sharing.claims.credit_leaver(demand, instead_of)
-        may_linger = takes and shares and not (is_plain or instead_of or seats.excess_seats)
-        linger_group = (
-            self._modes.lingering.linger_group(feature, request.client, product)
-            if may_linger
-            else ""
-        )
-        is_over_quota = bool(linger_group) and self._is_over_quota(request, demand)
-        if is_over_quota:
-            linger_group = ""
-        groups = (linger_group,) if linger_group else ()
-        if takes and demand is None and not groups:
-            return TAKE_UNUSED_PLAN
-        does = (
-            GrantKind.CLAIM_QUOTA
-            if demand is not None
-            else GrantKind.TAKE_UNUSED
-            if takes or not fits
-            else GrantKind.REPLACE
-        )
-        if does is GrantKind.TAKE_UNUSED and not takes:
-            old = None
-        offers = tuple(offer for group in groups for offer in self._modes.offers.peer_offers(group))
-        return GrantPlan(does, old, demand, takes, groups, offers, "", (), is_over_quota)
-
-    def _is_over_quota(self, request: SeatRequest, demand: QuotaDemand | None) -> bool:
-        """Return whether a quota is already exceeded, so that even lingering seats cannot help."""
-        if demand is None:
-            return False
-        nothing = structs.replace(request, count=0)
-        return self._claimer.predict_denial(nothing, replace(demand, product=None)) is not None
-
-    def _find_replaceable_checkout(self, token: str) -> LedgerCheckout | None:
-        """Return the checkout that `token` identifies, if a new request may take its seats.
-
-        Return None if the checkout is unknown, belongs to a job step, or may be shared with other
-        clients.
-        """
-        old = self._grants.ledger.find_by_token(token)
-        if (
-            old is None
-            or is_step_checkout(old.id)
-            or self._modes.sharing.may_have_other_clients(old)
         ):
             return None
-        return old
+        wanted = options.code_filter or filter_for_request(request)
+        return self._claimer.required_claim(request, wanted, claim_id)
 
     def build_token_details(
         self,

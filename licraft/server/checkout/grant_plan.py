@@ -37,6 +37,41 @@ class GrantKind(Enum):
 
 
 @dataclass(frozen=True, slots=True)
+class Takeover:
+    """The checkouts that end when a request is granted, and the `seats` that it gets from them."""
+
+    ended: tuple[LedgerCheckout, ...] = ()
+    """Lingering ones may still be on other servers."""
+    claim_ids: tuple[str, ...] = ()
+    """The claims that the request's claim replaces, including those of its earlier parts."""
+    seats: int = 0
+    group_units: int = 0
+    """Those of the seats that leveled groups hold until the checkouts have ended."""
+    is_settled: bool = False
+    """Whether it covers the request with seats of this server, so that no peer need be asked."""
+
+
+@dataclass(frozen=True, slots=True)
+class TakeoverScope:
+    """What a request's progress and its earlier parts mean for its choice of lingering seats."""
+
+    claimed_ids: tuple[str, ...] | None = None
+    """The choice is final if a claim has been committed in place of these."""
+    has_searched: bool = False
+    """Whether the pool has been searched for unused seats."""
+    taken_ids: tuple[str, ...] = ()
+    """The checkouts that the earlier parts take over."""
+    spare: int = 0
+    """The seats that those parts take over, less those that they need."""
+    unclaimed: int = 0
+    """The seats that those parts have yet to claim."""
+
+
+NO_TAKEOVER = Takeover()
+_FIRST_SCOPE = TakeoverScope()
+
+
+@dataclass(frozen=True, slots=True)
 class AdmissionOptions:
     """Inputs to the decision on a checkout request that are not in its HTTP body."""
 
@@ -52,6 +87,7 @@ class AdmissionOptions:
     """What the request requires of its license code, if that is more than its body says."""
     lost: TokenFields | None = None
     """The token of the lost checkout for which a heartbeat requests new seats."""
+    scope: TakeoverScope = _FIRST_SCOPE
 
 
 DEFAULT_OPTIONS = AdmissionOptions()
@@ -83,17 +119,9 @@ class GrantPlan:
     share_group: str = ""
     earlier: tuple[tuple[SeatRequest, GrantPlan], ...] = ()
     """The parts of the same request that are granted first, and take the same counted feature."""
-    is_over_quota: bool = False
-    """Whether `groups` leaves out lingering seats only because a quota is exceeded right now."""
+    takeover: Takeover = NO_TAKEOVER
     new_user: PlaceRequest | None = None
     """A named user's places that must be committed before the grant."""
-
-    def list_replaced_ids(self) -> list[str]:
-        """Return the checkouts that end with the grant, including those of the earlier parts."""
-        ids = self.earlier[-1][1].list_replaced_ids() if self.earlier else []
-        if self.checkout is None or self.kind in (GrantKind.SHARE, GrantKind.ALREADY_GRANTED):
-            return ids
-        return [self.checkout.id, *ids]
 
     def share_demand(self, options: AdmissionOptions) -> QuotaDemand | None:
         """Return `demand` if it is all that sets the request apart from a plain one.
@@ -108,4 +136,3 @@ FAST_PATH_PLAN = GrantPlan(GrantKind.TAKE_UNUSED, needs_seats=True)
 """The plan for most requests: take unused seats, with no quota, sharing or other special
 handling.
 """
-TAKE_UNUSED_PLAN = GrantPlan(GrantKind.TAKE_UNUSED, needs_seats=True)

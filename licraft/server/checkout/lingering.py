@@ -2,18 +2,26 @@
 
 This keeps a batch script from losing its seats between two consecutive commands. The linger time
 comes from the policy or from the `linger` option of the vendor's license. Lingering seats stay in
-this server's ledger under a different id, and are offered to other servers (see `remote_seats`).
+this server's ledger under a different id, with the quota claim of their checkout, and are offered
+to other servers (see `remote_seats`). `takeover` decides which of them a request gets.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from dataclasses import dataclass
+
+from msgspec import structs
+
+from licraft.core.claim_commands import RenameClaim
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.ledger import LedgerCheckout
-from licraft.core.prices import Product, requested_feature
+from licraft.core.prices import Product
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.events import LINGERING
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
-from licraft.server.license.code_selection import CodeFilter, CodeSelector
+from licraft.server.checkout.quota_claimer import QuotaClaimer
+from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.terms import LINGER, parse_duration_option
 from licraft.server.seats.grants import GrantManager
@@ -23,6 +31,21 @@ from licraft.util.clock import Clock
 from licraft.util.user_host_matching import is_same_host, is_same_user, user_host_key
 
 _RENEW_INTERVAL_S = 1.0
+_ADVERTISING_DELAY_S = 1.0
+"""How long a peer's lingering seats are believed to exist although it does not advertise them."""
+
+
+@dataclass(frozen=True, slots=True)
+class _LocalSeat:
+    since_s: float
+    until_s: float
+    groups: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _PeerSeats:
+    checkouts: list[LedgerCheckout]
+    reported_s: float
 
 
 class LingerManager:
@@ -33,114 +56,154 @@ class LingerManager:
         grants: GrantManager,
         rules: PolicyEvaluator,
         licenses: LicenseManager,
-        codes: CodeSelector,
+        claimer: QuotaClaimer,
         offers: OfferDirectory,
         clock: Clock,
     ) -> None:
         self._licenses = licenses
-        self._codes = codes
+        self._claimer = claimer
         self._grants = grants
         self._rules = rules
         self._offers = offers
         self._clock = clock
-        self._deadlines: dict[str, tuple[float, str]] = {}
-        """The end time and the group of each lingering checkout, by checkout id."""
+        self._seats: dict[str, _LocalSeat] = {}
+        self._at_peers: dict[tuple[str, str], _PeerSeats] = {}
+        """What other servers have reported to requests here, by server and group."""
         self._renewed_s = 0.0
 
     @property
     def has_seats(self) -> bool:
-        """Whether any seat is lingering on this server."""
-        return bool(self._deadlines)
+        """Whether this server has a lingering seat, or knows of one at a peer."""
+        return bool(self._seats or self._at_peers)
 
-    def linger_group(
-        self, feature: str, client: ClientInfo | None, product: Product | None = None
-    ) -> str:
-        """Return the key under which the client's seats are kept for it after checkin.
-
-        Return "" if its seats would be freed immediately instead of lingering.
-        """
-        if client is None or not self._linger_time_s(feature, client, product):
+    def linger_group(self, request: SeatRequest) -> str:
+        """Return the name under which seats linger for a request's client, or "" if none can."""
+        client = request.client
+        if client is None or not (client.user or client.host):
             return ""
-        return _linger_group_name(requested_feature(feature, product), client.user, client.host)
+        group = self._group_name(request.feature, request.asked.feature, client)
+        is_offered = self._offers.offered_checkout_ids(group) or self._offers.peer_offers(group)
+        lingers = is_offered or self._linger_time_s(request.feature, client, request.product)
+        return group if lingers else ""
+
+    def _group_name(self, counted: str, requested: str, client: ClientInfo) -> str:
+        """Name a group after the counted feature. Earlier releases name it after the product."""
+        is_current = self._grants.state.version >= RenameClaim.SINCE
+        return _linger_group_name(counted if is_current else requested, client)
+
+    # -- seats on this server -----------------------------------------------------------------
 
     def start_lingering(self, checkout: LedgerCheckout) -> bool:
         """Keep a checked-in checkout's seats for the same user and machine for a while.
 
         Return False if neither the policy nor the license sets a linger time.
         """
-        fields = decode_trusted_token(checkout.token)
+        grants, fields = self._grants, decode_trusted_token(checkout.token)
         if not self._linger_time_s(
             checkout.feature, fields.client_info, fields.product, fields.license_terms
         ):
             return False
         id = LINGERING + checkout.id
-        while self._grants.ledger.get(id) is not None or self._grants.has_moved_away(id):
-            id += "+"  # Several clients may have used the same request id.
-        self.offer_until_linger_expires(
-            self._grants.replace_checkout(
-                checkout, id, checkout.count, fields.client, fields.details
-            )
-        )
+        while grants.ledger.get(id) or grants.has_moved_away(id) or id in grants.state.rights.held:
+            id += "+"  # Several requests may have had the same id.
+        details = fields.details and structs.replace(fields.details, sharer=None)
+        seat = grants.replace_checkout(checkout, id, checkout.count, fields.client, details)
+        passing = self._claimer.pass_claim_on(checkout.id, seat)
+        self.offer_until_linger_expires(seat)
+        if passing is not None:  # Until then, the claim seems to be in its own user's way.
+            groups = self._seats[id].groups
+            passing.add_done_callback(lambda _: grants.waiting.reevaluate_seat_groups(*groups))
         return True
 
     def offer_until_linger_expires(self, checkout: LedgerCheckout) -> None:
-        """Offer checked-in seats to their last user for reuse until the linger time expires."""
-        fields = decode_trusted_token(checkout.token)
-        client = fields.client_info
-        group = _linger_group_name(fields.requested[0], client.user, client.host)
-        spent_s = max(0.0, self._clock.wall() - checkout.granted_at_s)
-        left_s = (
-            self._linger_time_s(checkout.feature, client, fields.product, fields.license_terms)
-            - spent_s
+        """Offer checked-in seats to their last user, for as long as the current rules say."""
+        fields, feature, now = (
+            decode_trusted_token(checkout.token),
+            checkout.feature,
+            self._clock.now(),
         )
-        self._deadlines[checkout.id] = self._clock.now() + left_s, group
-        self._offers.add(group, checkout.id)
+        client, known = fields.client_info, self._seats.get(checkout.id)
+        time_s = self._linger_time_s(feature, client, fields.product, fields.license_terms)
+        since_s = (
+            known.since_s if known else now - max(0.0, self._clock.wall() - checkout.granted_at_s)
+        )
+        names = (
+            _linger_group_name(feature, client),
+            self._group_name(feature, fields.requested[0], client),
+        )
+        groups = known.groups if known else tuple(dict.fromkeys(names))
+        self._seats[checkout.id] = _LocalSeat(since_s, since_s + time_s, groups)
+        for group in () if known else groups:
+            self._offers.add(group, checkout.id)
+        if since_s + time_s <= now:
+            self._renewed_s = now - _RENEW_INTERVAL_S
 
-    def find_lingering_checkout(
-        self,
-        feature: str,
-        count: int,
-        client: ClientIdentity,
-        wanted: CodeFilter,
-        product: str = "",
-    ) -> LedgerCheckout | None:
-        """Return a checked-in checkout whose seats are still kept for this client, if any.
+    def withdraw(self, id: str) -> None:
+        """Stop offering a seat that has ended or moved away, if it was a lingering one."""
+        seat = self._seats.pop(id, None)
+        for group in seat.groups if seat else ():
+            self._offers.discard(group, id)
+            self._offers.changed[group] = None  # Peers must ask again which seats are left.
 
-        One whose license code fits the request is preferred.
-        """
-        if not self._deadlines:
-            return None
-        _, user, host, _, _ = client
-        found = None
-        for id in self._offers.offered_checkout_ids(
-            _linger_group_name(product or feature, user, host)
-        ):
-            checkout = self._grants.ledger.get(id)
-            if checkout is None or checkout.feature != feature or checkout.count < count:
-                continue
-            if is_same_user(user, checkout.client.user) and is_same_host(
-                host, checkout.client.host
-            ):
-                if self._codes.has_fitting_terms(id, feature, wanted):
-                    return checkout
-                found = found or checkout
-        return found
+    def end(self, ids: list[str]) -> None:
+        """Free lingering seats, with their quota claims."""
+        groups = [group for id in ids if id in self._seats for group in self._seats[id].groups]
+        for id in ids:
+            self.withdraw(id)
+            self._grants.checkin(id)
+        self._claimer.release_stale_claims(ids)
+        self._grants.waiting.reevaluate_seat_groups(*groups)
+
+    def list_local(self, group: str) -> list[LedgerCheckout]:
+        """Return a group's lingering seats on this server, oldest first."""
+        ids = (id for id in self._offers.offered_checkout_ids(group) if id in self._seats)
+        return [checkout for id in ids if (checkout := self._grants.ledger.get(id)) is not None]
+
+    # -- seats on all servers -----------------------------------------------------------------
+
+    def list_known(self, group: str) -> list[LedgerCheckout]:
+        """Return a group's lingering seats on this server, and then those known at its peers."""
+        found = {checkout.id: checkout for checkout in self.list_local(group)}
+        for name in self._grants.state.servers if self._at_peers else ():
+            for checkout in self._list_at_peer(name, group):
+                if self._grants.ledger.get(checkout.id) is None:
+                    found.setdefault(checkout.id, checkout)
+        return list(found.values())
+
+    def record_peer_seats(self, server: str, group: str, seats: Iterable[LedgerCheckout]) -> None:
+        """Remember which seats a peer has just reported for a group."""
+        self._at_peers.pop((server, group), None)
+        if checkouts := list(seats):
+            self._at_peers[server, group] = _PeerSeats(checkouts, self._clock.now())
+
+    def forget_peer_seat(self, server: str, group: str, id: str) -> None:
+        """Forget a peer's seat that has moved here, or that it did not hand over."""
+        others = [each for each in self._list_at_peer(server, group) if each.id != id]
+        self.record_peer_seats(server, group, others)
+
+    def _list_at_peer(self, name: str, group: str) -> list[LedgerCheckout]:
+        seats, server = self._at_peers.get((name, group)), self._grants.state.servers.get(name)
+        if seats is None or server is None:
+            return []
+        is_recent = self._clock.now() < seats.reported_s + _ADVERTISING_DELAY_S
+        return seats.checkouts if group in server.offers or is_recent else []
 
     def tick(self, *, drains: bool) -> None:
         """Free the seats whose linger time has expired, or all of them if this server drains."""
-        now = self._clock.now()
-        if not self._deadlines or (now < self._renewed_s + _RENEW_INTERVAL_S and not drains):
+        now, ledger = self._clock.now(), self._grants.ledger
+        if not self.has_seats or (now < self._renewed_s + _RENEW_INTERVAL_S and not drains):
             return
-        self._renewed_s = now
-        for id, (until_s, group) in list(self._deadlines.items()):
-            checkout = self._grants.ledger.get(id)
-            if checkout is not None and now < until_s and not drains:
+        self._renewed_s, over = now, []
+        for id, seat in self._seats.items():
+            checkout = ledger.get(id)
+            if checkout is not None and now < seat.until_s and not drains:
                 self._grants.renew(checkout)
-                continue
-            del self._deadlines[id]
-            self._offers.discard(group, id)
-            if checkout is not None:
-                self._grants.checkin(id)
+            elif not ledger.is_being_handed_over(id):
+                over.append(id)
+        self.end(over)
+        for name, group in [key for key in self._at_peers if not self._list_at_peer(*key)]:
+            del self._at_peers[name, group]
+            self._grants.waiting.reevaluate_seat_groups(group)
 
     def _linger_time_s(
         self, feature: str, client: ClientInfo, product: Product | None, terms: str = ""
@@ -154,5 +217,12 @@ class LingerManager:
         return max(rule.time_s if rule else 0.0, parse_duration_option(options, LINGER))
 
 
-def _linger_group_name(feature: str, user: str, host: str) -> str:
-    return make_group_name(LINGER, feature, *user_host_key(user, host))
+def lingers_for(seat: LedgerCheckout, feature: str, client: ClientIdentity) -> bool:
+    """Return whether a seat of a client's group is its own. Similar names have the same group."""
+    last = seat.client
+    is_own = is_same_user(client.user, last.user) and is_same_host(client.host, last.host)
+    return is_own and seat.feature == feature
+
+
+def _linger_group_name(feature: str, client: ClientInfo) -> str:
+    return make_group_name(LINGER, feature, *user_host_key(client.user, client.host))

@@ -56,6 +56,7 @@ from licraft.server.checkout.named_users import check_named_user, find_place, ha
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.quota_denials import explain_refused_period
+from licraft.server.checkout.remote_seats import RemoteSeatBroker
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.consensus.pool_key import extract_key_seed
@@ -104,7 +105,9 @@ class OfflineCheckoutHandler:
         codes: CodeSelector,
         pricing: Pricing,
         checkout: CheckoutFunction,
+        remote: RemoteSeatBroker,
     ) -> None:
+        self._remote = remote
         self._pricing = pricing
         self._context = context
         self._grants = grants
@@ -191,7 +194,7 @@ class OfflineCheckoutHandler:
             full = check_offline_limit(self._state, new, limits)
             if full is not None and request.id not in self._state.kept:
                 return 403, self._offline_limit_error(request.feature, full.used, rule)
-        wanted = self._prefer_provable_seats(
+        wanted = await self._prefer_provable_seats(
             way, structs.replace(wanted, offline_s=request.seconds or 1.0)
         )
         result = self._checkout(way, wanted)
@@ -264,7 +267,7 @@ class OfflineCheckoutHandler:
         )
         return Problem(403, DenialCode.LIMIT_REACHED, detail)
 
-    def _prefer_provable_seats(self, request: SeatRequest, wanted: CodeFilter) -> CodeFilter:
+    async def _prefer_provable_seats(self, request: SeatRequest, wanted: CodeFilter) -> CodeFilter:
         """Require a license proof if a seat with one is free, because applications may need it."""
         feature, proved = request.feature, structs.replace(wanted, vendors=())
         selection = self._codes.select(feature, proved)
@@ -274,9 +277,11 @@ class OfflineCheckoutHandler:
             return wanted
         if provable is None or not provable.other_seats:
             return proved
-        if self._state.rights.proofs.get(feature, 0) + request.count > provable.seats:
+        own, rights = await self._remote.find_lingering_ids(request), self._state.rights
+        freed = sum(claim.count for claim in map(rights.held.get, own) if claim and claim.proved)
+        if rights.proofs.get(feature, 0) - freed + request.count > provable.seats:
             return wanted
-        free = None if demand is None else self._codes.free_seats(feature, demand)
+        free = None if demand is None else self._codes.free_seats(feature, demand, *own)
         return proved if free is None or choose_terms(free, request.count, proved=True) else wanted
 
     def _filter_for_ticket(self, id: str, kept: PoolHeldSeats) -> CodeFilter:

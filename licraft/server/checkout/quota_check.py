@@ -100,10 +100,7 @@ class QuotaChecker:
         reserved = quotas.pop(_RESERVED, None)
         for name, quota in quotas.items():
             if quota.is_short:
-                # A request that has lost its groups must notice when the excess is gone.
-                blocker = (
-                    (name, quota.needed, "excess") if plan.is_over_quota else (name, quota.needed)
-                )
+                blocker = name, quota.needed
                 return QuotaCheckResult((name,), blocker, _wait_reason(quota), quota.kind in _CAPS)
         may_pass = overtakes or reserved is not None or plan.kind is GrantKind.BOOKED
         for name, quota in quotas.items():
@@ -156,13 +153,17 @@ class QuotaChecker:
 
     def _list_replaced_ids(self, request: SeatRequest, plan: GrantPlan) -> list[str]:
         is_step = plan.kind is GrantKind.BOOKED
-        return [self._steps.find_booked_entry(request)] if is_step else plan.list_replaced_ids()
+        return (
+            [self._steps.find_booked_entry(request)] if is_step else list(plan.takeover.claim_ids)
+        )
 
     def _list_quotas(
         self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, old_ids: Sequence[str]
     ) -> list[Quota]:
         """Return a part's quotas. Their need includes what the earlier parts are about to claim."""
         state, build_claim = self._replicated.state, self._claimer.build_claim
+        if units := plan.takeover.group_units:  # No replaced claim frees them.
+            request = structs.replace(request, count=max(0, request.count - units))
         quotas = list(iter_quotas(state, build_claim(request, demand, old_ids)))
         for part, its_plan in plan.earlier:
             its_demand, its_ids = (

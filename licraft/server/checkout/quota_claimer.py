@@ -28,6 +28,7 @@ from msgspec import structs
 
 from licraft.core import admission
 from licraft.core.admission import count_booked_terms, count_others, find_shortage
+from licraft.core.claim_commands import RenameClaim
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome
 from licraft.core.commands import Command, EndRights, NoteRights, TakeRight
 from licraft.core.events import CheckoutMoved
@@ -42,7 +43,6 @@ from licraft.core.quota import QuotaClaim
 from licraft.core.state import PoolState, ServerStatus
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import ClientInfo
-from licraft.schema.events import LINGERING
 from licraft.schema.problems import Problem
 from licraft.server.checkout.named_users import restrict_terms
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
@@ -336,11 +336,20 @@ class QuotaClaimer:
                 self._unsent_releases.append(id)
                 self._releasing.add(id)
 
+    def pass_claim_on(
+        self, id: str, lingering: LedgerCheckout
+    ) -> asyncio.Future[CommandOutcome] | None:
+        """Give the claim of the ended checkout `id`, if it has one, to its lingering seat."""
+        claim, name = self._state.rights.held.get(id), self._context.name
+        if claim is None:
+            return None
+        if self._state.version < RenameClaim.SINCE or claim.servers != (name,):
+            return self._claim_for_checkouts([lingering])
+        return self._submit(RenameClaim(name, id, lingering.id))
+
     def _send_releases(self) -> None:
         ended, self._unsent_releases = tuple(self._unsent_releases), []
         if ended:
-            # Seats that are kept for their last user are claimed before the checkout is released.
-            self._claim_for_checkouts(self._grants.ledger.get(LINGERING + id) for id in ended)
             self._pending_release = self._submit(EndRights(self._context.name, ended))
             self._pending_release.add_done_callback(
                 lambda _: self._releasing.difference_update(ended)
@@ -425,23 +434,28 @@ class QuotaClaimer:
     # -- denials ------------------------------------------------------------------------------
 
     def predict_denial(
-        self, request: SeatRequest, demand: QuotaDemand, old: LedgerCheckout | None = None
+        self, request: SeatRequest, demand: QuotaDemand, old_ids: Sequence[str] = ()
     ) -> Problem | None:
         """Return the denial that a quota claim would get now, or None if it would succeed.
 
-        `old` is a checkout that will end when this one is granted, so its seats count as available.
+        The checkouts `old_ids` end when this one is granted, so their seats count as available.
         """
         if request.feature not in self._state.table.features:
             return None
-        claim = self.build_claim(request, demand, [old.id] if old else ())
+        claim = self.build_claim(request, demand, old_ids)
         shortage = find_shortage(self._state, claim)
         return shortage and self.denials.explain(request, demand, shortage)
 
-    def max_claimable_seats(self, request: SeatRequest, demand: QuotaDemand, most: int) -> int:
+    def max_claimable_seats(
+        self, request: SeatRequest, demand: QuotaDemand, most: int, old_ids: Sequence[str] = ()
+    ) -> int:
         """Return the largest seat count, up to `most`, whose quota claim would succeed now."""
 
         def refused(count: int) -> bool:
-            return self.predict_denial(structs.replace(request, count=count), demand) is not None
+            return (
+                self.predict_denial(structs.replace(request, count=count), demand, old_ids)
+                is not None
+            )
 
         return bisect_left(range(1, most + 1), True, key=refused)
 

@@ -4,7 +4,7 @@ A shared seat stays on the server that owns it, so that one server knows all its
 servers forward checkouts to the owner.
 
 A lingering seat is one that is held for its last user after checkin. It has no clients, and moves
-to whichever server receives that user's next request.
+to the server of a request that is about to take it over.
 
 Servers find both kinds of seat through `seats.reusable_seat_offers`.
 """
@@ -25,6 +25,7 @@ from licraft.schema.checkouts import (
     CheckoutRequest,
     HeartbeatResult,
 )
+from licraft.schema.events import LINGERING
 from licraft.server.checkout.acquire_request import (
     RETRY,
     AcquireAttempt,
@@ -36,6 +37,8 @@ from licraft.server.checkout.acquire_request import (
 )
 from licraft.server.checkout.checkin import CheckinProcessor
 from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
+from licraft.server.checkout.lingering import lingers_for
+from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.responses import ResponseBuilder
 from licraft.server.checkout.seat_modes import SeatModes
 from licraft.server.checkout.seat_request import SeatRequest, request_own_seats
@@ -52,6 +55,7 @@ from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.ledger_entries import StoredCheckout
 from licraft.server.seats.reusable_seat_offers import SeatOffer
 from licraft.server.seats.sharer_rosters import ROSTER_MIN_VERSION, mark_of
+from licraft.server.seats.token_fields import client_fields
 from licraft.server.seats.tokens import decode_trusted_token
 
 _RPC_TIMEOUT_S = 0.5
@@ -71,6 +75,8 @@ class _SharedSeatResponse(msgspec.Struct, omit_defaults=True):
     shared: StoredCheckout | None = None
     """The shared checkout with the client's own token, or with no token for a dry run."""
     lingering: StoredCheckout | None = None
+    """A lingering seat that is large enough, which is all that earlier releases send or read."""
+    all_lingering: tuple[StoredCheckout, ...] = ()
     pending: bool = False
     """Whether the server is about to have a seat for the group."""
     busy: bool = False
@@ -103,7 +109,9 @@ class RemoteSeatBroker:
         responses: ResponseBuilder,
         modes: SeatModes,
         checkins: CheckinProcessor,
+        claimer: QuotaClaimer,
     ) -> None:
+        self._claimer = claimer
         self._context = context
         self._lease = lease
         self._grants = grants
@@ -147,7 +155,7 @@ class RemoteSeatBroker:
         """Try in turn each shared or lingering seat that other servers offer.
 
         Return None if the request joined a shared seat. Otherwise the caller must plan the request
-        again. If a lingering seat was found, it has been moved here for the new plan to use.
+        again. The new plan can use the lingering seats that were found.
         """
         until_s = self._context.now() + _PENDING_TIMEOUT_S
         for offer in offers:
@@ -169,15 +177,53 @@ class RemoteSeatBroker:
                 asyncio.get_running_loop().call_later(
                     _OFFER_RETRY_DELAY_S, self._retry_offer, attempt, offer
                 )
-            if reply.lingering is not None and offer.server != self._context.name:
-                if (
-                    handover := self._mover.request_handover(
-                        decode_trusted_token(reply.lingering.token), offer.server
-                    )
-                ) is not None:
-                    await asyncio.wait([handover], timeout=_PENDING_TIMEOUT_S)
-                return RETRY
         return RETRY
+
+    async def collect_lingering_seats(
+        self, attempt: AcquireAttempt, plans: Sequence[tuple[SeatRequest, GrantPlan]]
+    ) -> Setback | None:
+        """Bring the lingering seats that a request takes over to this server.
+
+        Units cannot pass directly into or out of a leveled group. If they have to, the seats are
+        freed instead, and the request starts over.
+        """
+        lingering, ledger = self._modes.lingering, self._grants.ledger
+        seats = [
+            (lingering.linger_group(request), old)
+            for request, plan in plans
+            for old in plan.takeover.ended
+            if old.id.startswith(LINGERING)
+        ]
+        if away := [(group, old) for group, old in seats if ledger.get(old.id) is None]:
+            await self._move_here(away)
+        if any(ledger.get(old.id) is None for _, old in seats):
+            return RETRY
+        paying = {part.feature for part, _ in plans if part.is_leveled and part.count}
+        if not (
+            any(plan.takeover.group_units for _, plan in plans)
+            or any(old.count and old.feature in paying for _, old in seats)
+        ):
+            return None
+        lingering.end([old.id for _, old in seats])
+        await self._claimer.catch_up()
+        attempt.is_final_check = False
+        return RETRY
+
+    async def _move_here(self, seats: Sequence[tuple[str, LedgerCheckout]]) -> None:
+        """Ask the servers that have these lingering seats of these groups to hand them over."""
+        tokens = [(group, decode_trusted_token(seat.token)) for group, seat in seats]
+        moves = [self._mover.request_handover(fields, fields.server) for _, fields in tokens]
+        if any(moves):
+            await asyncio.wait(filter(None, moves), timeout=_PENDING_TIMEOUT_S)
+        for group, fields in tokens:
+            self._modes.lingering.forget_peer_seat(fields.server, group, fields.id)
+
+    async def find_lingering_ids(self, request: SeatRequest) -> list[str]:
+        """Return the IDs of the seats that linger for a request's client on any server."""
+        client, group = client_fields(request.client), self._modes.lingering.linger_group(request)
+        await self.dry_run_offers(request, client, self._modes.offers.peer_offers(group))
+        seats = self._modes.lingering.list_known(group)
+        return [seat.id for seat in seats if lingers_for(seat, request.feature, client)]
 
     def _retry_offer(self, attempt: AcquireAttempt, offer: SeatOffer) -> None:
         """Let a waiting request try again to use the peer's seat that `offer` advertises."""
@@ -185,13 +231,13 @@ class RemoteSeatBroker:
         self._grants.waiting.reevaluate_seat_groups(offer.group)
 
     async def dry_run_offers(
-        self, request: SeatRequest, client: ClientIdentity, plan: GrantPlan
-    ) -> GrantPlan:
-        """Check whether a request could share or reuse a seat on a peer, without taking the seat.
+        self, request: SeatRequest, client: ClientIdentity, offers: Sequence[SeatOffer]
+    ) -> GrantPlan | None:
+        """Return a plan to share an offered seat, if there is one, without taking the seat.
 
-        Return a plan that uses the first such seat, or `plan` unchanged if there is none.
+        Otherwise the caller must plan again, with the lingering seats that were found.
         """
-        for offer in plan.offers:
+        for offer in offers:
             join = structs.replace(
                 self.build_join_request(request, AcquireRequest([request], client, 0.0)),
                 group=offer.group,
@@ -200,9 +246,7 @@ class RemoteSeatBroker:
             reply = await self._send_request(offer.server, join)
             if reply.shared is not None:
                 return GrantPlan(GrantKind.SHARE, reply.shared)
-            if reply.lingering is not None:
-                return GrantPlan(GrantKind.REPLACE, reply.lingering, plan.demand)
-        return plan
+        return None
 
     def release_shares(self, shares: Iterable[AcquiredCheckout]) -> None:
         """Leave the shared seats that a request joined before it failed, in the background."""
@@ -262,21 +306,25 @@ class RemoteSeatBroker:
         if not is_publishing_enabled(self._context.state):
             return _SharedSeatResponse()
         reply = await self._context.peers.try_call(server, SHARE_RPC, request, _RPC_TIMEOUT_S)
-        return reply or _SharedSeatResponse(busy=True)
+        reply = reply or _SharedSeatResponse(busy=True)
+        seats = reply.all_lingering or ((reply.lingering,) if reply.lingering else ())
+        for seat in seats:
+            seat.product = decode_trusted_token(seat.token).product
+        self._modes.lingering.record_peer_seats(server, request.group, seats)
+        return reply
 
     def _handle_join_seat_request(self, join: JoinRequest) -> _SharedSeatResponse:
         if self._responses.check_can_serve() is not None or self._lease.recovery_remaining_s():
             return _SharedSeatResponse(busy=True)
         if join.names and (response := self._try_to_share(join)) is not None:
             return response
-        feature, wanted = join.feature, join.wanted
-        lingering = self._modes.lingering.find_lingering_checkout(
-            feature, join.count, join.client, wanted, join.product
-        )
-        if lingering is not None:
-            return _SharedSeatResponse(
-                lingering=StoredCheckout(lingering.id, feature, lingering.count, lingering.token, 0)
-            )
+        feature = join.feature
+        if seats := tuple(
+            with_token(each, each.token) for each in self._modes.lingering.list_local(join.group)
+        ):
+            own = (each for each in seats if lingers_for(each, feature, join.client))
+            first = next((each for each in own if each.count >= join.count), None)
+            return _SharedSeatResponse(lingering=first, all_lingering=seats)
         queue = self._grants.queues.get(feature)
         is_searching = queue is not None and (queue.is_searching_for_seats or bool(queue.set_aside))
         is_wanted = is_searching and self._grants.waiting.has_waiter_in_group(join.group)

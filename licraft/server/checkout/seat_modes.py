@@ -17,6 +17,7 @@ from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.checkout.shared_claims import SharedClaims
+from licraft.server.checkout.takeover import TakeoverPlanner
 from licraft.server.context import ServerContext
 from licraft.server.license.code_selection import CodeSelector
 from licraft.server.license.manager import LicenseManager
@@ -55,7 +56,8 @@ class SeatModes:
         self.sharing = sharing.SharedSeatManager(
             context, grants, rosters, claims, rules, licenses, codes, offers
         )
-        self.lingering = lingering.LingerManager(grants, rules, licenses, codes, offers, clock)
+        self.lingering = lingering.LingerManager(grants, rules, licenses, claimer, offers, clock)
+        self.takeovers = TakeoverPlanner(grants, self.lingering, self.sharing, codes, claimer)
         self.idle_timeouts = idle_timeout.IdleTimeoutEnforcer(grants, rules, licenses, self.sharing)
         self.time_limits = time_limits.TimeLimitTracker(context.replicated, rules, clock)
         self._terms, self._policy = licenses.terms, rules.current
@@ -88,16 +90,17 @@ class SeatModes:
             request.client,
             self.sharing.sharing_attributes(request.feature, request.client),
         )
-        lingers = client is not None and self.lingering.linger_group(
-            request.feature, client, request.product
-        )
-        return (*names.values(), *((client.user, client.host) if client and lingers else ()))
+        if client is None or not self.lingering.linger_group(request):
+            return tuple(names.values())
+        return (*names.values(), client.user, client.host, request.product_name)
 
     def on_checkout_moved(self, event: CheckoutMoved) -> None:
         """Advertise a checkout that has moved here, if it is shared or lingering.
 
         This lets requests at any server find and reuse its seats.
         """
+        if event.issuer == self._server and event.has_moved:
+            self.lingering.withdraw(event.id)
         is_here = event.server == self._server and event.has_moved
         checkout = (
             find_client_checkout(self._grants.ledger, event.id, event.client) if is_here else None

@@ -130,7 +130,7 @@ class SharedClaims:
             return None
         terms = demand.terms and replace(demand.terms, eligible=alike)
         demand = replace(demand, keys=self._keys_of(seat.id), limits=(), reserved=(), terms=terms)
-        return None if self._claimer.predict_denial(request, demand, seat) else demand
+        return None if self._claimer.predict_denial(request, demand, [seat.id]) else demand
 
     # -- joining ------------------------------------------------------------------------------
 
@@ -181,8 +181,10 @@ class SharedClaims:
         if sharer is None or sharer.seat_id not in self._managed:
             return demand
         roster = self._rosters.by_id[sharer.seat_id]
+        if len(roster.sharers) < 2 or not roster.is_complete:
+            return demand
         others = (self._match_keys(each) for each in roster.sharers.values() if each is not sharer)
-        freed = set(self._keys_of(roster.id)).difference(*others) if roster.is_complete else ()
+        freed = set(self._keys_of(roster.id)).difference(*others)
         count = sharer.fields.count
         limits = tuple((key, most + count * (key in freed)) for key, most in demand.limits)
         return replace(demand, limits=limits)

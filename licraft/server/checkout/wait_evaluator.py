@@ -16,7 +16,7 @@ from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
 from licraft.server.checkout.acquire_request import AcquireAttempt, Denied
 from licraft.server.checkout.admission import AdmissionController
-from licraft.server.checkout.grant_plan import GrantKind, GrantPlan
+from licraft.server.checkout.grant_plan import GrantKind, GrantPlan, TakeoverScope
 from licraft.server.checkout.job_steps import JobStepManager
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.quota_check import QuotaChecker, QuotaCheckResult
@@ -113,6 +113,8 @@ class WaitEvaluator:
     ) -> tuple[SeatRequest, GrantPlan] | Denied:
         """Price and admit one part of a request, which is granted after the `earlier` parts."""
         client, options = attempt.acquire_request.client, attempt.acquire_request.options
+        if self._modes.lingering.has_seats:
+            options = replace(options, scope=_find_takeover_scope(attempt, request, earlier))
         if request.booking or request.product is not None:
             others = [each for each, _ in earlier]
             priced = self._admission.update_price(request, client, options, others)
@@ -336,17 +338,35 @@ def list_needed_seats(plans: GrantPlans) -> list[SeatRequest]:
     """Return one request per feature for all the unused seats of it that `plans` need."""
     needed: dict[str, SeatRequest] = {}
     for request, plan in plans:
-        if plan.needs_seats:
-            other = needed.get(request.feature)
-            needed[request.feature] = _add_requests(other, request) if other else request
-    return list(needed.values())
+        if plan.needs_seats or plan.takeover.ended:
+            seats, other = plan.takeover.seats, needed.get(request.feature)
+            rest = structs.replace(request, count=request.count - seats) if seats else request
+            needed[request.feature] = _add_requests(other, rest) if other else rest
+    return [request for request in needed.values() if request.count > 0]
+
+
+def _find_takeover_scope(
+    attempt: AcquireAttempt, request: SeatRequest, earlier: GrantPlans
+) -> TakeoverScope:
+    rivals = [
+        (part, plan)
+        for part, plan in earlier
+        if part.feature == request.feature and (plan.needs_seats or plan.takeover.ended)
+    ]
+    return TakeoverScope(
+        attempt.replaced_ids.get(request.id),
+        attempt.is_final_check,
+        tuple(old.id for _, plan in rivals for old in plan.takeover.ended),
+        sum(plan.takeover.seats - part.count for part, plan in rivals),
+        sum(part.count for part, plan in rivals if plan.demand),
+    )
 
 
 def _add_up_parts(request: SeatRequest, plan: GrantPlan) -> SeatRequest:
     """Return a request for the seats of a part and of the earlier ones with the same feature."""
     if not (plan.earlier and plan.needs_seats):
         return request
-    return list_needed_seats([*plan.earlier, (request, plan)])[0]
+    return next(iter(list_needed_seats([*plan.earlier, (request, plan)])), request)
 
 
 def _add_requests(earlier: SeatRequest, request: SeatRequest) -> SeatRequest:
@@ -376,7 +396,14 @@ def _equivalence_key(request: SeatRequest, plan: GrantPlan) -> tuple[object, ...
         demand.terms and demand.terms.name,
         demand.product,
     )
-    return request.feature, request.count, request.booking, plan.needs_seats, quotas
+    return (
+        request.feature,
+        request.count,
+        request.booking,
+        plan.needs_seats,
+        plan.takeover.claim_ids,
+        quotas,
+    )
 
 
 def _has_several_quotas(plan: GrantPlan) -> bool:

@@ -186,14 +186,14 @@ class CodeSelector:
     # -- counters -----------------------------------------------------------------------------
 
     def limits(
-        self, feature: str, demand: TermsDemand, old_id: str = "", *, moves: bool = False
+        self, feature: str, demand: TermsDemand, *old_ids: str, moves: bool = False
     ) -> TermsLimits:
         """Return the limits with which the state machine chooses the terms of a quota claim.
 
-        The seats of the claim `old_id` count as free. If that claim `moves` to other terms, so do
+        The seats of the claims `old_ids` count as free. If a claim `moves` to other terms, so do
         those of all other claims that need to move: the first to claim the new terms gets them.
         """
-        held, proved = _count_without(self._replicated.state.rights, feature, old_id)
+        held, proved = _count_without(self._replicated.state.rights, feature, old_ids)
         if moves:
             options = {parse_terms(key).options for key in demand.eligible}
             for counter, seats in ((held, demand.licensed), (proved, demand.provable)):
@@ -203,12 +203,12 @@ class CodeSelector:
         return demand.limits(held, proved)
 
     def free_seats(
-        self, feature: str, demand: TermsDemand, old_id: str = "", *, moves: bool = False
+        self, feature: str, demand: TermsDemand, *old_ids: str, moves: bool = False
     ) -> list[tuple[str, int]]:
         """Return the free seats of the eligible terms. See `limits` for the arguments."""
-        held, proved = _count_without(self._replicated.state.rights, feature, old_id)
+        held, proved = _count_without(self._replicated.state.rights, feature, old_ids)
         return free_seats_within_limits(
-            self.limits(feature, demand, old_id, moves=moves),
+            self.limits(feature, demand, *old_ids, moves=moves),
             held if demand.licensed else None,
             proved if demand.provable else None,
         )
@@ -301,11 +301,14 @@ class CodeSelector:
         return key or seats.plain_terms or likely.key, is_proved
 
 
-def _count_without(rights: QuotaState, feature: str, id: str) -> tuple[Counter[str], Counter[str]]:
-    """Return the feature's seats per terms, in total and with a proof, without the claim `id`."""
+def _count_without(
+    rights: QuotaState, feature: str, ids: tuple[str, ...]
+) -> tuple[Counter[str], Counter[str]]:
+    """Return the feature's seats per terms, in total and with a proof, without these claims."""
     held, proved = Counter(rights.terms.get(feature)), Counter(rights.proved_terms.get(feature))
-    claim = rights.held.get(id)
-    if claim is not None and claim.feature == feature:
+    for claim in map(rights.held.get, ids):
+        if claim is None or claim.feature != feature:
+            continue
         for counter, seats in ((held, claim.terms), (proved, claim.proved_terms)):
             for key, count in seats:
                 counter[key] -= count

@@ -256,14 +256,18 @@ class GrantManager:
 
         This is atomic, so that no other request can take the seats in between.
         """
-        self.ledger.remove(old.id)
-        self._events.record_checkout_end(old, EventKind.RETURNED)
-        self._persist_checkout_end(old.id)
-        self._queue_change_for_leader(old.id, None)
+        self.end_for_successor(old)
         granted = self.grant(old.feature, id, count, client, details)
         self._unemitted_grants[id] = granted
         self.serve_queue(self.queue(old.feature))
         return granted
+
+    def end_for_successor(self, old: LedgerCheckout) -> None:
+        """End a checkout without serving the queue, because the caller uses its seats."""
+        self.ledger.remove(old.id)
+        self._events.record_checkout_end(old, EventKind.RETURNED)
+        self._persist_checkout_end(old.id)
+        self._queue_change_for_leader(old.id, None)
 
     def serve_queue(self, queue: FeatureQueue) -> None:
         """Hand out unused seats: first to servers that are owed seats, then to waiting requests.
