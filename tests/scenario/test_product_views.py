@@ -306,7 +306,7 @@ async def test_a_dry_run_quotes_each_alternative():
 
         quoted = await check(pool, "gamma", "ann", "mesh")
         quotes = [(q.feature, q.price, q.count, q.unused, q.granted) for q in quoted.alternatives]
-        assert quotes == [("pro", 1, 1, 0, False), ("units", 21, 11, 40, True)]
+        assert quotes == [("units", 21, 11, 40, True), ("pro", 1, 1, 0, False)]
         assert (quoted.paid, quoted.unused) == (FeatureCount("units", 11), 2)
         assert (await check(pool, "gamma", "ann", "solve")).unused == 9
         assert "perhaps you mean solve" in (await check(pool, "gamma", "ann", "solv")).detail
