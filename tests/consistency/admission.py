@@ -109,7 +109,7 @@ def _is_same_product(one, other):
 
 def _at_price(state, claim, price):
     provers = {code.prover for code in state.seat_codes(price.paid_with)}
-    return replace(claim, price=price, levels_apart=len(provers) > 1)
+    return replace(claim, price=price, levels_with=claim.prover if {claim.prover} < provers else "")
 
 
 def _offline_hours(request):
@@ -340,9 +340,7 @@ def _check_seats(state, after, route):
         yield from obstacle_if("seats", claim.feature, is_over and claim.units, is_over)
     elif not route.joins:
         before, taken = state.count_taken(counted), after.count_taken(counted)
-        if taken == inf:
-            yield Obstacle("cap", claim.feature)  # The group has outgrown its price table.
-        elif taken > capacity:
+        if taken > capacity:
             yield Obstacle("seats", claim.feature, is_certain=taken > before)
 
 
@@ -415,6 +413,8 @@ def _check_cap(after, route):
     certain = sold.exceeds_cap(after.codes, running, claim) or (
         not route.booking and sold.exceeds_cap(after.codes, booked, claim)
     )
+    if claim.level_group and claim.price.add_up:
+        certain |= claim.price.cost(sum(c.count for c in sold.list_added_up(running, claim))) == inf
     # Seats at a price that is no longer sold count against one of its successors.
     rivals = [
         each.claim.count
@@ -448,7 +448,7 @@ def count_usage(holdings, feature, selects):
     groups = {claim.level_group for claim in own} - {None}
     fellows = [claim for claim in rest if claim.level_group in groups]
     most = sold.charge(own + fellows)
-    least = min(most - sold.charge(fellows), sold.charge(own)) if most < inf else 0
+    least = min(most - sold.charge(fellows), sold.charge(own))
     return as_product + least, as_product + most
 
 

@@ -107,7 +107,7 @@ class Run(logging.Handler):
                 raise self._exceptions[0]
             if len(self.driver.events) == seen:
                 return
-            seconds = MOMENT_S
+            seconds = SETTLE_S
 
     async def _end_sessions(self, kind, *statuses):
         while sessions := self.driver.list_sessions(*statuses):

@@ -17,8 +17,8 @@ class Claim(Terse):
     """What a checkout, an offline seat or a booking uses. A shared seat is one claim.
 
     `price` is the price code of a product. `proof` is the code that the holder was shown, and
-    `prover` the signer whose seats or units it must be using. `levels_apart` keeps a claim with a
-    proof out of the group of those without one, whose units may be another signer's.
+    `prover` the signer whose seats or units it must be using. If only some units are that signer's,
+    it `levels_with` no claims but those that ask for the same proof.
     """
 
     feature: str
@@ -30,7 +30,7 @@ class Claim(Terse):
     proof: Code | None = None
     price: Code | None = None
     may_level: bool = True
-    levels_apart: bool = False
+    levels_with: str = ""
     is_shared: bool = False
     offline_hours: float = 0
 
@@ -47,7 +47,7 @@ class Claim(Terse):
     @property
     def level_group(self):
         group = self.price and self.may_level and self.client.group(self.price.level)
-        return (group, self.levels_apart and bool(self.prover)) if group else None
+        return (group, self.levels_with) if group else None
 
     def is_covered_by(self, code):
         """Return whether a code of the claim's own feature has the terms that it needs."""
@@ -106,10 +106,19 @@ def charge(claims):
 
 
 def _cost_in(group, claim):
-    if not claim.price.add_up:
+    price = claim.price
+    if not price.add_up:
         return claim.units
-    alike = [each for each in group if each.feature == claim.feature and each.price.add_up]
-    return claim.price.cost(sum(each.count for each in alike))
+    alike = list_added_up(group, claim)
+    if isinstance(price.price, int):
+        return sum(each.units for each in alike)
+    return min(price.cost(sum(each.count for each in alike)), price.price[-1][1])
+
+
+def list_added_up(claims, claim):
+    """Return the claims whose seats are added up before the price of `claim` is looked up."""
+    key = claim.feature, claim.level_group
+    return [each for each in claims if (each.feature, each.level_group) == key and each.price.add_up]
 
 
 def subsets(items):
