@@ -67,7 +67,9 @@ def list_routes(state, request, part):
 def _routes_to(state, request, feature, count):
     own = Claim(feature, count, request.client, request.version, request.edition, request.proof)
     own = replace(
-        own, may_level=isinstance(request, Checkout), offline_hours=_offline_hours(request)
+        own,
+        may_level=isinstance(request, Checkout),
+        offline_hours=request.hours if isinstance(request, TakeOffline) else 0,
     )
     claims = [_at_price(state, own, price) for price in state.prices(feature)]
     if state.seat_codes(feature) or not claims:
@@ -112,18 +114,13 @@ def _at_price(state, claim, price):
     return replace(claim, price=price, levels_with=claim.prover if {claim.prover} < provers else "")
 
 
-def _offline_hours(request):
-    """The pool may shorten an offline seat, so any code will do that allows offline use."""
-    return 1 if isinstance(request, TakeOffline) else 0
-
-
 def _rank_payment(state, claim):
     """What costs the user least comes first (tokens.rst, "Alternatives")."""
     if not claim.price:
         return 2
     claims = state.claims_in_use(claim.counted)
     group = [each for each in claims if claim.level_group and each.level_group == claim.level_group]
-    if not group:
+    if not (group and claim.units and sold.charge(group)):
         return 4
     return 0 if sold.charge([*group, claim]) == sold.charge(group) else 3
 
@@ -183,8 +180,8 @@ def follow(state, request, route, seats=None):
         new = old or NamedUser(claim.counted, claim.client.user)
         new = replace(new, first_used_hour=min(new.first_used_hour, state.hour))
         if not holding.is_booking:
-            editions = new.editions | {code.edition for code in codes}
-            new = replace(new, uses=new.uses | {_use_of_place(claim)}, editions=editions)
+            kinds = new.kinds | {code.options for code in holding.codes}
+            new = replace(new, uses=new.uses | {_use_of_place(claim)}, kinds=kinds)
         state = state.swap_user(old, new)
     return state
 
@@ -259,9 +256,7 @@ def _check_named_users(state, claim):
     if not (places := state.count_places(feature)):
         return []
     users, own = state.users_of(feature), state.find_user(feature, claim.client.user)
-    codes = state.seat_codes(feature)
-    editions = {code.edition for code in codes}.union(*(each.editions for each in users))
-    is_uniform = len(editions) == len({(code.version, code.prover) for code in codes}) == 1
+    is_uniform = _has_one_kind_of_place(state, feature)
     earlier = [each for each in users[: users.index(own)] if not each.removal] if own else users
     uses = [use for each in users if not each.removal for use in each.uses]
     certain = (
@@ -280,25 +275,28 @@ def _check_named_users(state, claim):
 def _codes_with_a_place(state, claim):
     """Return the usable codes under which the user has or gets a place, whichever others have."""
     feature, usable = claim.counted, sold.usable_codes(state.codes, claim)
-    codes = state.seat_codes(feature)
-    if not state.count_places(feature):
+    if not state.count_places(feature) or _has_one_kind_of_place(state, feature):
         return usable
     own = state.find_user(feature, claim.client.user)
     others = [each for each in state.users_of(feature) if each is not own]
-    licensed = {code.edition for code in codes}
-    had = own.editions if own else frozenset()
-    if len(had & {code.edition for code in usable}) > 1:
+    had = own.kinds if own else frozenset()
+    if len(had & {code.options for code in usable}) > 1:
         return frozenset()
-    usable = [code for code in usable if code.edition in had] or usable
+    usable = [code for code in usable if code.options in had] or usable
 
     def has_room(code):
-        alike = [c for c in usable if c.edition == code.edition and c.version >= code.version]
-        rivals = sum(len(each.editions - (licensed - {code.edition})) for each in others)
-        rivals += len(had - licensed)
-        taken = sum(len(each.editions) or 1 for each in others) + len(had | {code.edition})
+        alike = [c for c in usable if c.options == code.options and c.version >= code.version]
+        rivals = sum(code.options in each.kinds for each in others)
+        taken = sum(len(each.kinds) or 1 for each in others) + len(had | {code.options})
         return rivals < sum(c.named_users for c in alike) and taken <= state.count_places(feature)
 
     return frozenset(filter(has_room, usable))
+
+
+def _has_one_kind_of_place(state, feature):
+    codes = state.seat_codes(feature)
+    kinds = {code.options for code in codes}.union(*(u.kinds for u in state.users_of(feature)))
+    return len(kinds) == len({(code.version, code.prover) for code in codes}) == 1
 
 
 def _check_reuse(state, request, route):
@@ -335,7 +333,14 @@ def _check_seats(state, after, route):
     capacity = state.capacity(counted)
     if booking := route.booking:
         used = sold.charge(step.claim for step in after.steps_of(booking))
-        yield from obstacle_if("booking", claim.feature, used > booking.claim.units)
+        seats = sum(
+            s.claim.count
+            for s in after.steps_of(booking)
+            if s.claim.feature == booking.claim.feature
+        )
+        yield from obstacle_if(
+            "booking", claim.feature, used > booking.claim.units, seats > booking.claim.count
+        )
         is_over = sold.charge(after.claims_in_use(counted)) > capacity
         yield from obstacle_if("seats", claim.feature, is_over and claim.units, is_over)
     elif not route.joins:
@@ -354,7 +359,7 @@ def _check_terms(state, after, route):
         sold.count_unplaced(state.codes, _claims_on_codes(s, counted), counted)
         for s in (state, after)
     )
-    usable = _codes_with_a_place(state, claim) or sold.usable_codes(state.codes, claim)
+    usable = _codes_with_a_place(state, claim)
     if now > was and len(sold.usable_codes(state.codes, claim)) < len(codes):
         return [Obstacle("terms", claim.feature)]
     if route.joins:
@@ -365,6 +370,8 @@ def _check_terms(state, after, route):
             {c for c in usable if c.options == shown.options and sold.is_as_good(c, shown)}
             for shown in usable
         ]
+    elif state.count_places(counted):
+        choices = [{c for c in usable if c.options == one.options} for one in usable]
     has_room = any(len(some) == len(codes) or _has_room(state, route, some) for some in choices)
     return obstacle_if("terms", claim.feature, False, not has_room)
 

@@ -280,10 +280,14 @@ class Driver:
         for session in self.sessions.values():
             if session.until_hour <= self.hour:
                 session.status = "ended"
-        leader, lasting = pool.server(pool.leader), len(self.list_sessions("offline"))
+        leader, lasting = pool.server(pool.leader), len(self.list_sessions("offline", "booked"))
         await pool.until(
-            lambda: sum(not each.written_off for each in leader.offline().seats) <= lasting,
-            "expired offline seats are freed",
+            lambda: (
+                sum(not each.written_off for each in leader.offline().seats)
+                + len(leader.bookings().bookings)
+                <= lasting
+            ),
+            "expired offline seats and bookings are freed",
             TIMEOUT_S,
         )
 

@@ -242,7 +242,7 @@ def _add_user(state, feature, name, is_done):
     if is_done:
         require(old or len(users) < places, "named too many users", name)
         return state.swap_user(old, replace(old, removal=None) if old else NamedUser(feature, name))
-    taken = sum(len(each.editions) or 1 for each in users)
+    taken = sum(len(each.kinds) or 1 for each in users)
     require(not places or (not old and taken >= places), "refused to name a user", name)
     return state
 

@@ -88,8 +88,8 @@ class NamedUser(Terse):
     user: str
     first_used_hour: float = inf
     uses: frozenset[Claim] = frozenset()
-    editions: frozenset[str] = frozenset()
-    """The editions of which the user may have a place."""
+    kinds: frozenset[tuple] = frozenset()
+    """The sets of options for which the user may have a place."""
     removal: Timer | None = None
     removed_hour: float = inf
 
