@@ -92,3 +92,31 @@ async def play(seed, servers):
 async def test_three_servers_answer_as_one_does(seed):
     for one, three in zip(await play(seed, 1), await play(seed, 3), strict=True):
         assert three == one
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_concurrent_requests_are_all_served_and_leave_nothing_behind(seed):
+    rng = random.Random(seed)
+    async with InProcessPool(3, ttl_s=600.0) as pool:
+        counts = {"cad": 2, "sim": 2, "units": 7}
+        await pool.install(counts, prices=PRICES)
+        rules = "".join(f"- {{{rule}}}\n" for rule in rng.sample(RULES, 4))
+        changes = pool.server("alpha").admin.changes
+        await changes.install_policy(PolicyRequest(f"number: 1\nrules:\n{rules}"))
+
+        async def work(number):
+            client = ClientInfo(f"run-{number}", USERS[number % len(USERS)])
+            for _ in range(5):
+                server, parts = rng.choice(pool.running), dict.fromkeys(rng.sample(NAMES, 3), 1)
+                request = CheckoutsRequest(parts, 60.0, client=client)
+                status, answer = await pool.checkout_all(server, request)
+                assert status == 201, answer
+                await asyncio.sleep(rng.random() / 5)
+                await pool.checkin(server, *(each.token for each in answer.authorizations))
+
+        await asyncio.gather(*map(work, range(10)))
+        await pool.advance(1.0)
+        for server in pool.running:
+            status, answer = await pool.checkout_all(server, CheckoutsRequest(counts))
+            assert status == 201, answer
+            await pool.checkin(server, *(each.token for each in answer.authorizations))

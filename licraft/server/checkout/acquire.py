@@ -28,7 +28,6 @@ from licraft.server.checkout.acquire_request import (
     AcquireRequest,
     Denied,
     Granted,
-    Retry,
     Setback,
 )
 from licraft.server.checkout.admission import AdmissionController
@@ -125,26 +124,27 @@ class SeatAcquirer:
     async def acquire_all(self, acquire_request: AcquireRequest) -> Granted | Denied:
         """Acquire seats of every requested feature, or of none."""
         attempt = self._start_attempt(acquire_request)
-        result: Granted | Setback = RETRY
         try:
-            while isinstance(result, Retry):
+            while True:
                 result = await self._run_pass_with_rollback(attempt)
-                if attempt.withdrawal is not None and not isinstance(result, Granted):
-                    result = _superseded(attempt)
-                elif isinstance(result, Denied):
-                    result = await self._reconsider_denial(attempt, result)
+                if isinstance(result, Granted):
+                    return result
+                if attempt.withdrawal is not None:
+                    return _superseded(attempt)
+                if isinstance(result, Denied) and await self._is_denial_final(attempt, result):
+                    attempt.denial = result
+                    return result
         finally:
-            self._end_attempt(attempt, result)
-        return result
+            self._end_attempt(attempt)
 
-    async def _reconsider_denial(self, attempt: AcquireAttempt, denied: Denied) -> Setback:
-        """Give a request another pass if other pools may help, or if the cause may have passed."""
+    async def _is_denial_final(self, attempt: AcquireAttempt, denied: Denied) -> bool:
+        """Return False, and prepare another pass, if other pools or a second look may help."""
         if self._demand.hold_for_other_pools(attempt, denied.request, denied.problem):
-            return RETRY
+            return False
         if attempt.is_final_check or not denied.is_for_capacity:
-            return denied
+            return True
         attempt.is_final_check = not await self._have_groups_changed(attempt, denied.request)
-        return RETRY
+        return False
 
     async def _have_groups_changed(self, attempt: AcquireAttempt, request: SeatRequest) -> bool:
         """Before a denial, wait for changes to groups that are under way on other servers.
@@ -217,7 +217,7 @@ class SeatAcquirer:
             return Waiter(entry, request.rank)
         return self._waiting.create_waiter(id, client, request.reason, waited_s, request.since)
 
-    def _end_attempt(self, attempt: AcquireAttempt, result: Granted | Setback) -> None:
+    def _end_attempt(self, attempt: AcquireAttempt) -> None:
         """Take a request out of the queue, and let the next one proceed."""
         waiter, acquire_request = attempt.waiter, attempt.acquire_request
         self._demand.attempts.pop(attempt, None)
@@ -228,10 +228,10 @@ class SeatAcquirer:
                 del self._running[key]
         if attempt.withdrawal is not None:
             attempt.withdrawal.set()
-        if isinstance(result, Denied) and attempt.withdrawal is None:
+        if (denied := attempt.denial) is not None:
             self._waiting.dequeue_or_hold_position(waiter)
-            if result.problem.code == DenialCode.NO_SEATS and acquire_request.is_counted:
-                self._grants.queue(result.request.feature).denied += 1
+            if denied.problem.code == DenialCode.NO_SEATS and acquire_request.is_counted:
+                self._grants.queue(denied.request.feature).denied += 1
         else:
             self._waiting.dequeue(waiter)
         if waiter.condition.feature:

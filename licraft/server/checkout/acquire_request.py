@@ -145,6 +145,8 @@ class AcquireAttempt:
         """Whether the request is about to be denied, and is only checking that the reason still
         applies.
         """
+        self.denial: Denied | None = None
+        """The final result, if the request was denied rather than withdrawn or canceled."""
         self.exhausted_feature = ""
         """The feature for which the request has waited, or searched the pool, in vain."""
         self.pinned_claim_ids: list[str] = []
