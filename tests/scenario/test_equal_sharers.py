@@ -9,6 +9,8 @@ from msgspec import structs
 from support.seat_users import TTL_S, open_office
 
 from licraft.schema.checkouts import HeartbeatRequest
+from licraft.schema.release_own_seats import ReleaseRequest
+from licraft.server.checkout.policy_evaluator import CLIENT_ADDRESS
 from licraft.server.seats import ledger_file
 from licraft.server.seats.tokens import decode_trusted_token
 
@@ -302,3 +304,58 @@ async def test_a_named_user_gets_no_other_edition_by_sharing(at):
         await office.install(*(office.code(1, options=each, named_users=1) for each in editions))
         await office.take("ann", options=["edition=pro"])
         assert (await office.take("bob", at=at)).options["edition"] == "basic"
+
+
+@either_server
+async def test_a_later_license_lets_no_user_release_another_users_share(at):
+    async with open_shared(1, "self_release: cad, for: everyone") as office:
+        ann, bob = await share(office)
+        await office.install(office.code(1))
+        refusal = await office.pool.server(at).admin.self_release.release(
+            ReleaseRequest(ann.id, "ann")
+        )
+        assert (refusal.cause, await office.beat(bob)) == ("shared", "held")
+
+
+@either_order
+@pytest.mark.parametrize(
+    ("event", "leaves", "counts"), [("nothing", "ann", []), ("restart", "bob", [1])]
+)
+async def test_a_limit_by_address_follows_the_client_at_that_address(first, event, leaves, counts):
+    async def take(user, at):
+        CLIENT_ADDRESS.set("10.0.0.1" if user == "ann" else "10.1.0.1")
+        return await office.take(user, at=at)
+
+    async with open_shared(5, "limit: cad, for: address 10.0.0.0/24, together: 1") as office:
+        order = zip((first, "bob" if first == "ann" else "ann"), ("beta", "gamma"), strict=True)
+        seats = {user: await asyncio.ensure_future(take(user, at)) for user, at in order}
+        await office.disrupt(event)
+        assert list(office.state.rights.counts.values()) == [1]
+        await office.check_in(seats[leaves])
+        assert list(office.state.rights.counts.values()) == counts
+
+
+@either_order
+@pytest.mark.parametrize("options", [BY_HOST, {}])
+async def test_all_clients_of_an_expired_seat_get_seats_again(first, options):
+    async with open_shared(2) as office:
+        seats = await share(office, first)
+        await office.install(office.code(2, options=options), settle_s=2 * TTL_S)
+        await office.hold(6, *seats)
+        assert len(office.checkouts) == (1 if options else 2)
+        await office.check_in(*seats)
+        assert not office.checkouts
+
+
+async def test_a_server_that_has_lost_its_ledger_keeps_a_seat_for_unknown_clients():
+    async with open_shared(1) as office:
+        ann, bob = await share(office)
+        office.pool.crash("beta")
+        office.pool.start("beta", reboot=True)
+        await office.pool.until(office.pool.server("beta").lease.is_valid)
+        assert await office.beat(ann, "beta") == "held"
+        await office.check_in(ann)
+        assert office.checkouts
+        await office.hold(TTL_S + 6, bob)
+        await office.check_in(bob)
+        assert not office.checkouts

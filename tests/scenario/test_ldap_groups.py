@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from support.scenario_helpers import count_committed
 
-from licraft.core.commands import InstallPolicy, StageLdapChanges, SyncLdapGroups
+from licraft.core.commands import InstallPolicy, NoteRights, StageLdapChanges, SyncLdapGroups
 from licraft.core.policy import PolicyFile
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.ldap_groups import LdapSyncRequest
@@ -446,3 +446,17 @@ async def test_a_restore_does_not_need_the_directory(pool, directory, more):
         assert (await server.install_policy(PolicyRequest(ONLY_DESIGN, anyway=True))).number == 1
         await restored.install({"cad": 30})
         assert await allowed(restored, "ann", "carl") == "ann"
+
+
+async def test_a_shared_seat_counts_toward_the_groups_of_all_its_users(pool, directory):
+    async with pool:
+        await install(pool, TWO_TOGETHER)
+        await pool.install({"cad": 30}, options={"share": "host"})
+        assert (await seat(pool, "ivy")).id == (await seat(pool, "ann")).id
+        before, rights = pool.log.index, pool.server("beta").state.rights
+        await pool.advance(3)
+        assert (list(rights.counts.values()), count_committed(pool, NoteRights, before)) == ([1], 0)
+        directory.groups["design"] = ["bob", "cy"]
+        await sync(pool, "design")
+        await pool.advance(1)
+        assert not rights.counts

@@ -114,8 +114,9 @@ class OwnCheckoutsHandler:
             return Problem(403, DenialCode.EXCLUDED, detail, cause="other_user")
         if self._released.is_released(id, held.granted_at_s):
             return self._build_own_seat_view(held)
+        is_shared = await self._released.has_several_users(id)
         refusal = (
-            self._check_releasable(held)
+            self._check_releasable(held, is_shared=is_shared)
             or self._apply_rate_limit()
             or await self._write_audit_record(request, held)
         )
@@ -133,7 +134,9 @@ class OwnCheckoutsHandler:
         client, product = public_client_info(held.client), product_view(held.product) or UNSET
         return OwnSeat(held.id, held.feature, held.count, client, why, releasing, product)
 
-    def _check_releasable(self, held: ReportedCheckout) -> Problem | None:
+    def _check_releasable(
+        self, held: ReportedCheckout, *, is_shared: bool = False
+    ) -> Problem | None:
         """Return an error if the checkout's user may not release it, otherwise None."""
         product, client = (
             held.product.feature if held.product else "",
@@ -153,7 +156,7 @@ class OwnCheckoutsHandler:
             detail = (
                 f"this seat is booked for job {job_of_checkout(held.id)}: end the job to free it"
             )
-        elif not product and self._sharing.is_shared_across_users(feature):
+        elif is_shared or (not product and self._sharing.is_shared_across_users(feature)):
             cause = "shared"
             detail = f"other users may share this seat of {feature}: close your application instead"
         else:

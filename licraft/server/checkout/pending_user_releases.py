@@ -16,7 +16,7 @@ from licraft.core.ledger import LedgerCheckout
 from licraft.errors import PeerUnreachable
 from licraft.schema.events import LINGERING, EventKind
 from licraft.server.checkout.sharing import SharedSeatManager
-from licraft.server.consensus.rpc import EMPTY, Rpc, msgpack_codec
+from licraft.server.consensus.rpc import EMPTY, TEXT, Rpc, msgpack_codec
 from licraft.server.context import ServerContext
 from licraft.server.events.stream import EventStream, StoredEvent
 from licraft.server.seats.grants import GrantManager
@@ -38,6 +38,8 @@ class _ReleasedCheckout(msgspec.Struct, array_like=True):
 
 RELEASE_RPC = Rpc(b"release:", msgpack_codec(_ReleasedCheckout), EMPTY, since=4)
 """Notifies a peer of a release that this server has accepted."""
+SEVERAL_USERS_RPC = Rpc(b"several users:", TEXT, msgpack_codec(bool), since=5)
+"""Asks a peer whether it has a checkout with this ID that different users share."""
 
 
 class PendingReleases:
@@ -59,6 +61,7 @@ class PendingReleases:
         self.pending: dict[str, float] = {}
         """The time until which each release stays pending, by checkout id."""
         context.peers.register(RELEASE_RPC, lambda _, release: self._record_release(release))
+        context.peers.register(SEVERAL_USERS_RPC, lambda _, id: sharing.has_several_users(id))
         events.listeners.append(self._on_event)
         sharing.is_released = self._is_checkout_released
 
@@ -73,6 +76,16 @@ class PendingReleases:
         The answer is stored on disk and survives a restart.
         """
         return self._grants.tombstones.is_permanently_ended(_tombstone_key(id, granted_at_s))
+
+    async def has_several_users(self, id: str) -> bool:
+        """Return whether different users share a checkout, as an earlier license may allow."""
+        peers, me = self._context.peers, self._context.name
+        calls = [
+            peers.try_call(name, SEVERAL_USERS_RPC, id, _RPC_TIMEOUT_S)
+            for name, server in self._context.state.servers.items()
+            if name != me and server.is_active and peers.supports(name, SEVERAL_USERS_RPC)
+        ]
+        return any(await asyncio.gather(*calls)) or self._sharing.has_several_users(id)
 
     async def release(self, id: str, granted_at_s: float) -> None:
         """Record that a user has released a checkout from another machine, and tell all peers.

@@ -60,6 +60,7 @@ from licraft.server.seats.sharer_rosters import (
 from licraft.server.seats.token_fields import SharerMark, TokenDetails, TokenFields
 from licraft.server.seats.tokens import decode_trusted_token
 from licraft.server.seats.tombstones import EndState
+from licraft.util.user_host_matching import is_same_user
 
 _RPC_TIMEOUT_S = 2.0
 
@@ -172,8 +173,9 @@ class SharedSeatManager:
         if decode_trusted_token(checkout.token).sharer is not None:
             self.rosters.open(checkout.id, [checkout.token], is_complete=True)
             sharer = self.rosters.by_token[checkout.token]
-            if (demand := self._rules.quota_demand(checkout.feature, client)) is not None:
-                sharer.policy, sharer.keys = self._context.state.rights.policy, demand.keys
+            demand = self._rules.quota_demand(checkout.feature, client)
+            sharer.policy = self._context.state.rights.policy
+            sharer.keys = demand.keys if demand else ()
 
     def build_join_request(
         self, request: SeatRequest, client: ClientIdentity, options: AdmissionOptions
@@ -310,6 +312,12 @@ class SharedSeatManager:
         """Return whether more than one client may be using a checkout."""
         roster = self.refresh_sharing(checkout)
         return roster is not None and (len(roster.sharers) > 1 or not roster.is_complete)
+
+    def has_several_users(self, id: str) -> bool:
+        """Return whether clients of different users are known to share a local checkout."""
+        roster = self.sharers.get(id)
+        users = [each.fields.client.user for each in roster.sharers.values()] if roster else []
+        return not all(is_same_user(user, users[0]) for user in users)
 
     def remove_client(self, checkout: LedgerCheckout, token: str) -> bool:
         """Remove a client from a checkout. Return whether others may still be using it."""

@@ -1,0 +1,29 @@
+"""A token has only as many optional fields as it needs, in the order of earlier releases."""
+
+from base64 import urlsafe_b64decode
+
+import pytest
+from msgspec import msgpack
+
+from licraft.core.prices import Product
+from licraft.server.seats.token_fields import NOBODY, CheckoutTerm, SharerMark, TokenDetails
+from licraft.server.seats.tokens import TokenIssuer
+
+
+@pytest.mark.parametrize(
+    "values",
+    [
+        (),
+        ("", "", None),
+        ("bridge", ":0", "2026", CheckoutTerm(1.0, 2)),
+        ("", "", None, None, "terms", False),
+        ("", "", None, None, "", False, Product("mesh", 1)),
+        ("", "", None, None, "", False, None, SharerMark("alpha 1 1", "a", ("user",))),
+    ],
+)
+def test_a_token_ends_with_its_last_used_field(values):
+    issuer, details = TokenIssuer(b"secret"), TokenDetails(*values) if values else None
+    token = issuer.issue("a", "cad", 1, "alpha", 1, NOBODY, details)
+    body = urlsafe_b64decode(token + "==")[16:]
+    assert body == msgpack.encode((1, "a", "cad", 1, "alpha", 1, NOBODY, *values))
+    assert issuer.verify(token).details == details
