@@ -20,7 +20,7 @@ from licraft.schema.problems import Problem
 from licraft.schema.release_own_seats import ReleaseRequest
 from licraft.testing import InProcessPool
 
-LEASE_S = 4.0
+LEASE_S = 6.0
 HEARTBEAT_S = 10
 MAX_WAITING = 4
 TIMEOUT_S = 20
@@ -34,7 +34,7 @@ def make_pool(servers, seed):
         secret="5e" * 32,
         lease_s=LEASE_S,
         ttl_s=v.TTL_S,
-        tick_s=0.25,
+        tick_s=0.5,
         expiry_grace_s=v.EXPIRY_GRACE_DAYS * 86_400,
         wall_believed_after_s=0.0,
     )

@@ -260,7 +260,8 @@ def _is_open(state, request, route):
 
 
 def _check_preference(state, request, route, preferred):
-    if route.replaces or route.joins:
+    # An offline seat prefers the codes that give it a proof, and that last long enough.
+    if route.replaces or route.joins or isinstance(request, TakeOffline):
         return
     price = route.claim.price
     for better in preferred:
@@ -277,9 +278,7 @@ def _check_edition(state, request, route, seats):
         return
 
     def size(edition):
-        return sum(
-            code.count for code in state.seat_codes(claim.feature) if code.edition == edition
-        )
+        return sold.count_seats(c for c in state.seat_codes(claim.feature) if c.edition == edition)
 
     for edition in {code.edition for code in state.seat_codes(claim.feature)} - {""}:
         if size(edition) > size(seats.edition):

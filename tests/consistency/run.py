@@ -133,7 +133,7 @@ class Run(logging.Handler):
                 await self._perform(
                     v.Checkout(number % 3, f"z{number}", client, {feature: seats}, **terms)
                 )
-                await self._end_sessions(v.Revoke, "running")
+                await self._end_sessions(v.Checkin, "running")
 
     def describe(self):
         lines = [f"servers: {self.configuration.servers}"]

@@ -82,6 +82,7 @@ def usable_codes(codes, claim):
     """Return the codes that a claim's seats or units can be under."""
     own = seat_codes(codes, claim.counted)
     if claim.price:
+        own = [code for code in own if claim.offline_hours <= code.offline_hours or not claim.units]
         return frozenset(code for code in own if claim.prover in ("", code.prover))
     if claim.proof in own:
         own = [code for code in own if is_as_good(code, claim.proof)]

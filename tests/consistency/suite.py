@@ -1,6 +1,7 @@
 """Compare pools with the reference model on many seeds, and print a short trace of each failure."""
 
 import argparse
+import gc
 import sys
 import time
 import traceback
@@ -32,6 +33,8 @@ def parse_arguments():
 
 def main():
     arguments = parse_arguments()
+    gc.freeze()
+    gc.set_threshold(100_000)
     deadline_s = time.monotonic() + 60 * arguments.minutes
     failures, exercised, played = defaultdict(list), {}, 0
     for seed in arguments.seeds:
