@@ -359,3 +359,9 @@ async def test_a_server_that_has_lost_its_ledger_keeps_a_seat_for_unknown_client
         await office.hold(TTL_S + 6, bob)
         await office.check_in(bob)
         assert not office.checkouts
+
+
+async def test_an_exchange_at_another_server_can_start_a_new_shared_seat():
+    async with open_shared(9) as office:
+        ann, _ = await share(office)
+        await asyncio.wait_for(office.take("ann", 2, at="gamma", instead_of=ann.token), 2.0)
