@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from datetime import date
+from math import inf
 
 from licraft.core.license import LicenseCode
 from licraft.core.prices import Price, Product
@@ -63,11 +64,20 @@ def merge_price_codes(codes: Iterable[LicenseCode]) -> tuple[LicensedPrice, ...]
 def find_current_price(
     prices: Iterable[LicensedPrice], feature: str, product: Product
 ) -> LicensedPrice | None:
-    """Return the price that a holder has paid with `feature`, or else the one that succeeds it."""
-    found = None
+    """Return the price that a holder has paid with `feature`, or else the one that succeeds it.
+
+    A holder does not record its options, so the successor is the cheapest price that fits. That
+    way, a change of prices upgrades nobody to a better edition.
+    """
+    fitting = []
     for each in prices:
         if each.key == product.terms:
             return each
-        if found is None and each.price.paid_with == feature:
-            found = each if covers_version(each.code.version, product.version) else None
-    return found
+        if each.price.paid_with == feature and covers_version(each.code.version, product.version):
+            fitting.append(each)
+
+    def cost(each: LicensedPrice) -> float:
+        units = each.price.units_for(product.seats)
+        return inf if units is None else units
+
+    return min(fitting, key=cost, default=None)

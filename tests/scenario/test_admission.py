@@ -15,6 +15,7 @@ from licraft.core.pool_held_seats import HoldEndReason
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
+from licraft.schema.named_users import NamedUserRequest
 from licraft.schema.offline import OfflineRenewal, OfflineRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
@@ -188,6 +189,16 @@ async def test_denied_offline_requests_take_no_named_place():
         assert sum(map(is_granted, seats)) == len(office.state.named_users["cad"].users) == 1
 
 
+async def test_an_offline_product_never_gets_the_code_of_another_edition():
+    async with open_office() as office:
+        units, pro = office.code(9), office.price(2, options=PRO)
+        await office.install(units, pro, office.price(2, options=BASIC, pool_key=None))
+        seat = await office.go_offline("ann", "flow", days=2, options=["edition=basic"])
+        assert office.read_ticket(seat)[0].options == BASIC
+        await office.install(units, pro, office.price(1, options=BASIC))
+        assert office.read_ticket(await office.renew(seat))[0].options == BASIC
+
+
 async def test_a_price_code_can_forbid_write_offs():
     async with open_office() as office:
         await office.install(office.code(4), office.price(1, no_write_off=True))
@@ -224,6 +235,15 @@ async def test_a_booking_in_excess_is_not_extended():
         assert is_granted(await office.book(7200.0, cad=4))
         await office.install(office.code(3))
         assert "cannot be extended" in (await office.book(9000.0, cad=4)).detail
+
+
+async def test_a_removed_named_user_cannot_extend_a_booking():
+    async with open_office() as office:
+        await office.install(office.named(1))
+        await office.book(cad=1)
+        await office.next_server().admin.named_users.remove("cad", NamedUserRequest("ann"))
+        await office.pool.advance(0.1)
+        assert (await office.book(7200.0, cad=1)).cause == "named_users"
 
 
 async def test_a_step_trades_a_booked_seat_for_the_edition_that_it_needs():

@@ -42,6 +42,7 @@ from licraft.schema.events import EventKind
 from licraft.schema.problems import SITE_LEASE, Problem
 from licraft.schema.public_client_ids import public_client_info
 from licraft.server.checkout.multi_feature import MultiFeatureHandler
+from licraft.server.checkout.named_users import check_named_user
 from licraft.server.checkout.pricing import Pricing
 from licraft.server.checkout.quota_denials import explain_refused_period
 from licraft.server.checkout.responses import ResponseBuilder
@@ -362,8 +363,8 @@ class BookingManager:
                 self._context.name, job, index, changed, until_s, checkouts, products, reduced
             )
 
-        if (refusal := judge_booking_change(self._state, command((), {}))) is not None:
-            return explain_refused_period(*refusal)
+        if (denial := self._check_extension(booking, command((), {}))) is not None:
+            return denial
         more = {name: count - booking.features.get(name, 0) for name, count in changed}
         lacking = {name: count for name, count in more.items() if count > 0}
         if lacking and booking.is_held:
@@ -377,6 +378,18 @@ class BookingManager:
         if isinstance(done, Problem):
             return done
         return None if done.effect is CommandEffect.DONE else self._commit_failed_error()
+
+    def _check_extension(self, booking: Booking, change: ChangeBooking) -> Problem | None:
+        """Return a denial if a change adds time to seats that the booking may no longer hold."""
+        state = self._state
+        if not booking.is_held or (change.until_s or 0) <= booking.until_s:
+            return None
+        for name, count in (booking.features | dict(change.features)).items():
+            kept = state.kept.get(booked_seats_id(change.job, name)) if count else None
+            if kept and (denial := check_named_user(state, kept.feature, booking.client.user)):
+                return denial
+        refusal = judge_booking_change(state, change)
+        return None if refusal is None else explain_refused_period(*refusal)
 
     # -- ending a booking ---------------------------------------------------------------------
 

@@ -205,6 +205,9 @@ class Pricing:
     ) -> LicensedPrice | None:
         """Return the vendors' price that a holder has paid, or else the one that succeeds it."""
         prices = self._signer.provable_prices(product.feature, vendors)
+        paid = self._licenses.terms.price_of(feature, product)
+        if paid is not None and paid.key == product.terms:  # Its options are still known.
+            prices = tuple([each for each in prices if each.options == paid.options])
         return find_current_price(prices, feature, product)
 
     def find_proving_price(
