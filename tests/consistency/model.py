@@ -31,6 +31,12 @@ class Model:
 
         self.states = keep_possible(self.states, attempt)
 
+    def accepts_either(self, request):
+        """Return whether a request could now be granted or not, without any disagreement."""
+        states = [replace(each, pending=(*each.pending, request)) for each in self.states]
+        may_deny = any(responses.find_excuses(state, request) for state in states)
+        return may_deny and any(responses.may_grant(state, request) for state in states)
+
 
 def _explain(state, events, end_s, were_blocked):
     """Return the settled states that some order of the events and the due timers leads to."""
@@ -304,6 +310,9 @@ def _accept(state, event, end_s, were_blocked):
         return [_accept_proof(state, holding, holder, event.proof)]
     reasons = [code for code, _ in _list_losses(state, holding, holder)]
     require(event.code in reasons, f"lost its seat with {event.code}", holding)
+    if event.code == "not_licensed":  # The seat is not renewed, and times out.
+        timeout = Timer(state.now_s, end_s + TTL_S + SLACK_S)
+        return [_update_holders(state, holding, [holder], timeout=timeout)]
     return [_leave(state, holding, holder, end_s)]
 
 

@@ -136,8 +136,8 @@ def list_blocked(state):
     }
 
 
-def _check_turn(state, after, request, route, were_blocked):
-    """A grant must not take the seats that an earlier request is waiting for."""
+def _list_overtaken(state, after, request, route, were_blocked):
+    """Yield the earlier requests that are waiting for the seats that a grant takes."""
     claim = route.claim
     overtake = state.first_rule("overtake", claim)
     reservations = admission.list_reservations(state, claim.counted)
@@ -160,10 +160,23 @@ def _check_turn(state, after, request, route, were_blocked):
                 and is_blocked(excuses)
                 and not _may_never_fit(state, other)
             )
-        require(not is_harmed, "served out of turn", f"{request.id} before {other.id}")
+        if is_harmed:
+            yield other.id
 
 
 # Grants.
+
+
+def may_grant(state, request, parts=None):
+    """Return whether a request has routes without a certain obstacle, and may be served now."""
+    part, *rest = parts or request.parts
+    for _, route in list_routes(state, request, part):
+        if not is_blocked(find_obstacles(state, request, route)):
+            after = follow(state, request, route)
+            is_next = not any(_list_overtaken(state, after, request, route, list_blocked(state)))
+            if is_next and (not rest or may_grant(after, request, rest)):
+                return True
+    return False
 
 
 def accept_grant(state, request, grant, were_blocked):
@@ -190,7 +203,8 @@ def _accept_seats(state, request, part, seats, were_blocked):
         after = follow(state, request, route, seats)
         _check_payment(state, after, route, seats)
         _check_proof(state, request, wanted, seats)
-        _check_turn(state, after, request, route, were_blocked)
+        overtaken = list(_list_overtaken(state, after, request, route, were_blocked))
+        require(not overtaken, "served out of turn", f"{request.id} before {overtaken}")
         if not request.waits and len(request.parts) == 1:
             _check_preference(state, request, route, [r for its, r in routes if its < rank])
             _check_edition(state, request, wanted, seats)
@@ -200,8 +214,17 @@ def _accept_seats(state, request, part, seats, were_blocked):
         return [after]
 
     matching = [(rank, route) for rank, route in routes if _is_shown(request, route.claim, seats)]
+    matching = list(
+        {_describe_route(route): (rank, route) for rank, route in matching[::-1]}.values()
+    )
     require(matching, "granted at a price that is not on offer", seats)
-    return keep_possible(reversed(matching), attempt)
+    return keep_possible(matching, attempt)
+
+
+def _describe_route(route):
+    """Return what matters about a route. It makes no difference which of two equal codes pays."""
+    price = route.claim.price
+    return price and (price.tariff, price.terms), route.joins, route.replaces, route.booking
 
 
 def _is_shown(request, claim, seats):

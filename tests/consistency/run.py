@@ -3,6 +3,7 @@
 import logging
 from dataclasses import MISSING, dataclass, fields, replace
 from itertools import count
+from math import inf
 
 from consistency import vocabulary as v
 from consistency.driver import Driver, make_pool
@@ -16,6 +17,8 @@ SETTLE_S = 1.5
 """Servers learn of each other's seats and queues "within about a second"."""
 PATIENCE_S = 4.0
 """How much longer the pool gets for something that the model expects it to do by itself."""
+MAX_STATES = 100
+"""A run ends early if the pool has made so many unobservable choices."""
 
 
 @dataclass
@@ -32,6 +35,11 @@ class Run(logging.Handler):
         super().__init__(logging.ERROR)
         self.configuration, self.model = configuration, Model()
         self.steps, self._exceptions, self._is_cleaning_up = [], [], False
+        self.requests = self.open_requests = 0
+
+    @property
+    def is_ambiguous(self):
+        return len(self.model.states) > MAX_STATES
 
     def emit(self, record):
         if record.exc_info:
@@ -53,6 +61,8 @@ class Run(logging.Handler):
             self.driver = Driver(self.pool)
             for operation in self.configuration.operations:
                 await self._perform(operation)
+                if self.is_ambiguous:
+                    return
             if self.configuration.ends_empty:
                 await self._check_out_everything()
 
@@ -64,6 +74,9 @@ class Run(logging.Handler):
             await self._end_sessions(v.Withdraw, "waiting")
         self.steps.append(step := Step(operation, driver.events, self._is_cleaning_up))
         start_s, start_index = pool.now(), pool.log.index
+        if isinstance(operation, v.Request) and not self._is_cleaning_up:
+            self.requests += 1
+            self.open_requests += self.model.accepts_either(operation)
         why = await self._ask_why(operation)
         result = await driver.perform(operation)
         is_local = isinstance(operation, v.Request | v.Followup)
@@ -126,10 +139,10 @@ class Run(logging.Handler):
         wishes = [(code.feature, code.count, code.version, code.edition) for code in state.codes]
         wishes += [(feature, state.capacity(feature), 0, "") for feature in ("cad", "sim")]
         for feature, seats, version, edition in dict.fromkeys(wishes):
-            if 0 < seats < 100:
+            if 0 < seats < inf and not self.is_ambiguous:
                 number, users = next(numbers), state.users_of(feature)
                 client = v.Client(users[0].user if users else "ann", "ws1")
-                terms = {"version": version if version < 100 else 0, "edition": edition}
+                terms = {"version": version if version < inf else 0, "edition": edition}
                 await self._perform(
                     v.Checkout(number % 3, f"z{number}", client, {feature: seats}, **terms)
                 )

@@ -5,13 +5,18 @@ import gc
 import sys
 import time
 import traceback
-from collections import defaultdict
-from itertools import combinations
+from collections import Counter, defaultdict
+from itertools import combinations, takewhile
 
 from consistency.exercised import find_exercised
 from consistency.generator import TRAITS, generate
 from consistency.run import Run, find_failure, shrink
 from consistency.vocabulary import Disagreement
+
+SUMMARY = (
+    "{agreed} of {played} configurations agree ({cut_short} cut short, {cpu_s} s of CPU); "
+    "the model left the outcome open for {open_requests} of {requests} requests"
+)
 
 
 def parse_seeds(text):
@@ -36,32 +41,27 @@ def main():
     gc.freeze()
     gc.set_threshold(100_000)
     deadline_s = time.monotonic() + 60 * arguments.minutes
-    failures, exercised, played = defaultdict(list), {}, 0
-    for seed in arguments.seeds:
-        if time.monotonic() > deadline_s:
-            break
-        played += 1
+    failed_seeds, exercised, totals = defaultdict(list), {}, Counter()
+    for seed in takewhile(lambda _: time.monotonic() < deadline_s, arguments.seeds):
         run = Run(generate(seed))
-        if failure := find_failure(run):
-            failures[failure.kind].append(failure)
-        elif arguments.cover:
-            exercised[seed] = find_exercised(run)
+        failure = find_failure(run)
         if arguments.trace:
             print(run.describe())
+        if failure:
+            failed_seeds[failure.kind].append(seed)
+            if len(failed_seeds[failure.kind]) <= arguments.examples:
+                print_failure(shrink(failure))
+        elif arguments.cover:
+            exercised[seed] = find_exercised(run)
+        totals.update(played=1, agreed=int(not failure), cut_short=int(run.is_ambiguous))
+        totals.update(requests=run.requests, open_requests=run.open_requests)
     if arguments.cover:
         print_cover(exercised)
-    cpu_s = time.process_time()
-    for found in failures.values():
-        for failure in sorted(found, key=lambda each: len(each.run.steps))[: arguments.examples]:
-            print_failure(shrink(failure))
-    for kind, found in failures.items():
-        seeds = ",".join(str(each.run.configuration.seed) for each in found[:12])
-        print(f"{len(found):5}  {kind}: --seeds {seeds}")
-    failed = sum(map(len, failures.values()))
-    print(
-        f"{played - failed} of {played} configurations agree with the model ({cpu_s:.0f} s of CPU)"
-    )
-    sys.exit(bool(failed))
+    for kind, seeds in failed_seeds.items():
+        print(f"{len(seeds):5}  {kind}: --seeds {','.join(map(str, seeds[:12]))}")
+    totals["cpu_s"] = round(time.process_time())
+    print(SUMMARY.format_map(totals))
+    sys.exit(bool(failed_seeds))
 
 
 def print_cover(exercised):
