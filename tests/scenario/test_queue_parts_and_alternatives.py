@@ -13,6 +13,7 @@ from licraft.schema.bookings import BookingRequest
 from licraft.schema.checkouts import CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
+from licraft.server.checkout.quota_claimer import QuotaClaimer
 from licraft.testing import InProcessPool, PriceCode
 
 PRICES = [PriceCode("big", "units", 8), PriceCode("small", "units", 2)]
@@ -269,6 +270,24 @@ async def test_products_of_one_request_wait_for_the_sum_of_their_booked_units(po
         assert not count_committed(pool, LendBooked, index)
         await check_in(pool, step)
         assert waiting.result()
+
+
+async def test_a_named_user_gets_a_better_place_when_only_a_newer_code_has_seats(pool):
+    async with pool:
+        codes = [sign(pool, count=n, version=v, named_users=2) for n, v in ((1, "1"), (5, "2"))]
+        await install(pool, *codes)
+        for number in range(2):
+            seat = await asyncio.wait_for(take(pool, "ann", "cad", nonce=f"nonce-{number}"), 3.0)
+            assert seat.proof
+
+
+async def test_a_request_whose_claims_never_suffice_gets_an_error(pool, monkeypatch):
+    monkeypatch.setattr(QuotaClaimer, "has_claim", lambda *_: False)
+    async with pool:
+        await pool.install({"cad": 3})
+        await install_policy(pool, "limit: cad, for: everyone, each: 2")
+        denial = await asyncio.wait_for(ask(pool, "ann", "cad"), 10.0)
+        assert (denial.status, denial.code) == (503, "no_quorum")
 
 
 # -- denials and dry runs -------------------------------------------------------------------------

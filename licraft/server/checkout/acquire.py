@@ -55,6 +55,8 @@ from licraft.server.seats.waiters import WaitCondition, Waiter
 _RETRY_DELAY_S = 0.05
 _JOIN_TIMEOUT_S = 0.25
 _RELEASE_TIMEOUT_S = 0.5
+_MAX_LATE_PASSES = 20
+"""How often a request may start over after all its deadlines have passed."""
 _RECOUNT_TIMEOUT_S = 4.0
 """How long to wait for all servers to count their existing checkouts toward the quotas."""
 _NO_SEATS_WAIT_REASONS = (WaitReason.SEATS, WaitReason.BOOKING, WaitReason.VERSION)
@@ -125,7 +127,7 @@ class SeatAcquirer:
         """Acquire seats of every requested feature, or of none."""
         attempt = self._start_attempt(acquire_request)
         try:
-            while True:
+            while attempt.late_passes < _MAX_LATE_PASSES:
                 result = await self._run_pass_with_rollback(attempt)
                 if isinstance(result, Granted):
                     return result
@@ -134,8 +136,15 @@ class SeatAcquirer:
                 if isinstance(result, Denied) and await self._is_denial_final(attempt, result):
                     attempt.denial = result
                     return result
+                if self._context.now() > attempt.timeouts.search_s:
+                    attempt.late_passes += 1
         finally:
             self._end_attempt(attempt)
+        return Denied(acquire_request.parts[0], self._build_changed_quotas_error())
+
+    def _build_changed_quotas_error(self) -> Problem:
+        detail = "the quotas changed while this server was granting the seats: try again"
+        return self._responses.failover_error(DenialCode.NO_QUORUM, detail)
 
     async def _is_denial_final(self, attempt: AcquireAttempt, denied: Denied) -> bool:
         """Return False, and prepare another pass, if other pools or a second look may help."""
@@ -362,7 +371,7 @@ class SeatAcquirer:
             if setback := await self._commit_prerequisites(attempt, request, plan):
                 return setback
         # Named users come last, so that a request that is denied takes no place.
-        if any(plan.new_user for _, plan in plans):
+        if any(request.feature in self._context.state.named_users for request, _ in plans):
             claimed = self.evaluator.plan_all(attempt)  # The claims decide the class of a place.
             if isinstance(claimed, Denied):
                 return claimed
@@ -596,11 +605,8 @@ class SeatAcquirer:
         attempt.recount_since_s, attempt.was_rejected = None, True
         if now < attempt.timeouts.blocked_s and not attempt.is_final_check:
             return RETRY
-        detail = "the quotas changed while this server was granting the seats: try again"
         denial = self.evaluator.quotas.find_denial(request, plan)
-        return Denied(
-            request, denial or self._responses.failover_error(DenialCode.NO_QUORUM, detail)
-        )
+        return Denied(request, denial or self._build_changed_quotas_error())
 
     # -- granting ---------------------------------------------------------------------------
 

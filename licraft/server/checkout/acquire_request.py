@@ -145,6 +145,7 @@ class AcquireAttempt:
         """Whether the request is about to be denied, and is only checking that the reason still
         applies.
         """
+        self.late_passes = 0
         self.denial: Denied | None = None
         """The final result, if the request was denied rather than withdrawn or canceled."""
         self.exhausted_feature = ""
