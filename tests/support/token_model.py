@@ -117,9 +117,17 @@ class ReferencePool:
                 self.licensed[code.feature] += code.count
 
     def checkout(self, user: str, host: str, feature: str, seats: int) -> Use | None:
-        """Take the first alternative that fits: the feature's own seats, then its prices."""
+        """Take the first alternative that fits, in the order of docs/tokens.rst."""
         offers = [code for code in self.codes if code.feature == feature]
-        for code in sorted(offers, key=lambda code: (bool(code.paid_with), code.order)):
+
+        def rank(code):
+            after = units_in_use([*self.uses, Use(code, seats, user, host)])
+            added = (after - units_in_use(self.uses))[code.counted_feature]
+            is_partly_paid = added < code.units_for(seats)
+            is_paid = is_partly_paid and not added
+            return not is_paid, bool(code.paid_with), not is_partly_paid, code.order
+
+        for code in sorted(offers, key=rank):
             uses = [*self.uses, Use(code, seats, user, host)]
             if units_in_use(uses) <= self.licensed and not exceeded_caps(self.codes, uses):
                 self.uses = uses
