@@ -111,7 +111,8 @@ def _command_to_json_value(command: Command, version: int) -> list[Any]:
 
 def _read_command(plain: Any, version: int) -> Command:
     kind, body = _require_list(plain)
-    return _from_json_value(_COMMAND_TYPES[kind], body, version)
+    command: Command = _make_json_decoder(_COMMAND_TYPES[kind], version)(body)
+    return command
 
 
 def _dump_json(value: Any) -> bytes:
@@ -306,7 +307,7 @@ def _make_optional_decoder(readers: list[Callable[[Any], Any]]) -> Callable[[Any
 def _make_tuple_decoder(arguments: tuple[Any, ...], version: int) -> Callable[[Any], Any]:
     if Ellipsis in arguments:
         each = _make_json_decoder(arguments[0], version)
-        return lambda plain: tuple(map(each, _require_list(plain)))
+        return lambda plain: () if plain == [] else tuple(map(each, _require_list(plain)))
     readers = [_make_json_decoder(argument, version) for argument in arguments]
 
     def read(plain: Any) -> tuple[Any, ...]:

@@ -44,6 +44,8 @@ def claim_quota(state: PoolState, command: TakeRight, events: list[Event]) -> Co
     The command has no effect while the quota counters are being rebuilt, because they are
     incomplete until all servers have reported their existing checkouts.
     """
+    if command.instead_of not in state.rights.held and not command.also_instead_of:
+        return _try_claim(state, command, events)
     rights, ids = state.rights, (command.instead_of, *command.also_instead_of)
     replaced = {id: rights.held[id] for id in ids if id in rights.held}
     # Ignore the claims being replaced during the check, but keep them until their checkouts end.
@@ -132,7 +134,8 @@ def _drop_counted_parts(command: TakeRight, known: QuotaClaim | None) -> TakeRig
     if is_counted and (command.limits or command.reserved):
         command = replace(command, limits=(), reserved=())
     if known is None:
-        return replace(command, terms=None) if is_step_checkout(command.id) else command
+        is_booked = command.terms is not None and is_step_checkout(command.id)
+        return replace(command, terms=None) if is_booked else command
     version = command.version if known.version is None else None
     return replace(
         command, version=version, proofs=None if known.proved else command.proofs, terms=None
@@ -141,7 +144,8 @@ def _drop_counted_parts(command: TakeRight, known: QuotaClaim | None) -> TakeRig
 
 def is_recounting(state: PoolState) -> bool:
     """Return whether a working server has yet to report its checkouts for the counters."""
-    return any(s.name not in state.rights.noted and s.is_active for s in state.servers.values())
+    silent = state.servers.keys() - state.rights.noted
+    return bool(silent) and any(state.servers[name].is_active for name in silent)
 
 
 def _try_add_quota_claim(state: PoolState, command: TakeRight) -> CommandOutcome:

@@ -342,9 +342,8 @@ class AdmissionController:
         if found is not None and found.extension is NO_EXTENSION:
             return GrantPlan(GrantKind.SHARE, found.checkout)
         offers = sharing.list_offers(join, options.instead_of)
-        if (
-            found is not None
-        ):  # Joining it takes a commit, for which the request waits as at a peer.
+        if found is not None:
+            # Joining it takes a commit, for which the request waits as at a peer.
             offers.insert(0, SeatOffer(self._grants.server, join.group, UNADVERTISED))
         plan = self._plan_own_seats(request, client, seats, options, claim_id)
         return replace(

@@ -236,9 +236,8 @@ class QuotaChecker:
         own, common = next(key for key, _ in reserved if key in demand.keys), reserved[-1][0]
         all_idle = QuotaState().idle_reserved_seats(in_service, in_service, reserved)
         if max(count, request.count) > in_service - sum(all_idle.values()) + all_idle[own]:
-            return QuotaCheckResult(
-                (), (own, request.count), WaitReason.RESERVATION
-            )  # It never fits.
+            # It can never fit.
+            return QuotaCheckResult((), (own, request.count), WaitReason.RESERVATION)
         room = quota.room if overtakes else None
         names, ahead = [own], self._seats_ahead(own, order, room)
         own_idle = rights.idle_reserved_seats(in_service, in_service, reserved)[own]

@@ -310,6 +310,20 @@ async def wait_for_outcome(
 
     The future is never canceled, because a transfer of seats is settled only by its outcome.
     """
-    await asyncio.wait([submitted], timeout=timeout_s)
+    # This is `asyncio.wait` for one future, but cheaper. Every limited checkout comes here.
+    loop = submitted.get_loop()
+    woken = loop.create_future()
+
+    def wake(_: object) -> None:
+        if not woken.done():
+            woken.set_result(None)
+
+    submitted.add_done_callback(wake)
+    timer = None if timeout_s is None else loop.call_later(timeout_s, wake, None)
+    try:
+        await woken
+    finally:
+        if timer is not None:
+            timer.cancel()
     has_outcome = submitted.done() and not submitted.cancelled() and not submitted.exception()
     return submitted.result() if has_outcome else None
