@@ -77,12 +77,14 @@ def _routes_to(state, request, feature, count):
 
     booked = {each.claim.feature: each for each, _ in state.held_by(request.job)}
     if booking := booked.get(feature):
+        is_provable = any(each.price and each.is_covered_by(each.price) for each in claims)
+        wanted = own if is_provable else replace(own, prover="")
         steps = [
             Route(replace(claim, may_level=False), booking=booking)
             for claim in claims
             if claim.counted == booking.claim.counted
             if not claim.price
-            or (claim.is_covered_by(claim.price) and claim.units <= booking.claim.units)
+            or (wanted.is_covered_by(claim.price) and claim.units <= booking.claim.units)
         ]
         if steps:
             yield from (((0,), step) for step in steps)

@@ -102,6 +102,8 @@ class Run(logging.Handler):
         """`why` must predict a checkout, unless a timer may fire between the two."""
         if not isinstance(operation, v.Checkout) or operation.waits:
             return None
+        if self._list_timers() and isinstance(self.steps[-2].operation, v.Checkin):
+            await self.pool.advance(SETTLE_S)  # The other servers learn of a lingering seat.
         is_due = any(each.earliest_s < self.pool.now() + 1 for each in self._list_timers())
         return None if is_due else await self.driver.ask_why(operation)
 
