@@ -422,3 +422,22 @@ async def test_a_request_for_any_edition_leaves_the_scarce_one(pro):
         basic = office.code(2, options=BASIC, expires=office.in_days(100))
         await office.install(office.code(1, options=PRO, **pro), basic)
         assert [(await office.ask(user)).options for user in USERS[:3]] == [BASIC, BASIC, PRO]
+
+
+async def test_an_offline_product_does_without_a_proof_if_no_bound_price_has_room():
+    async with open_office() as office:
+        await office.install(office.code(5), office.price(1, 1), office.price(2, pool_key=None))
+        seats = [await office.go_offline(user, "flow") for user in ("ann", "bob")]
+        assert all(map(is_granted, seats))
+        assert [bool(parse_ticket(seat.ticket)[0].code) for seat in seats] == [True, False]
+
+
+async def test_a_request_does_not_overtake_by_asking_for_a_proof():
+    async with open_office() as office:
+        await office.install(office.code(2, options=BASIC), office.code(1, options=PRO))
+        held = await office.ask("ann", count=2)
+        waiting = asyncio.ensure_future(office.ask("bob", count=2, wait=60.0))
+        await office.pool.advance(2.0)
+        assert not is_granted(await office.ask("cy", proof=True))
+        await office.leave(held)
+        assert is_granted(await waiting)

@@ -161,8 +161,13 @@ class OfflineCheckoutHandler:
             options=request.options,
         )
         proved = CodeFilter(request.version or None, tuple(request.options or ()), vendors=())
+        ways = self._pricing.list_alternatives(plain, may_level=False, wanted=proved)
+        # Prices without a proof come last.
+        provable = {way.product for way in ways}
+        licensed = self._pricing.list_alternatives(plain, may_level=False)
+        ways += [way for way in licensed if way.product and way.product not in provable]
         denials = []
-        for way in self._pricing.list_alternatives(plain, may_level=False, wanted=proved):
+        for way in ways:
             status, response = await self._check_out_seats(request, way)
             if status not in (403, 409):
                 return status, response

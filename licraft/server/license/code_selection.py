@@ -17,6 +17,7 @@ from typing import Protocol
 
 from msgspec import Struct, UnsetType, structs
 
+from licraft.core import admission
 from licraft.core.license_terms import (
     TermsDemand,
     TermsLimits,
@@ -155,7 +156,9 @@ class CodeSelector:
         seats |= {key: max(group.seats, seats.get(key, 0)) for key, group in offered.items()}
         keys = tuple(group.key for group in groups)
         proved = () if provable is None else tuple((k, group.seats) for k, group in offered.items())
-        name = hashlib.sha256(repr((keys, proved)).encode()).hexdigest()[:16]
+        # Requests that compete for the same seats have the same name, and so wait in one order.
+        has_all = self._replicated.state.version >= admission.SINCE and dict(proved) == seats
+        name = hashlib.sha256(repr((keys, () if has_all else proved)).encode()).hexdigest()[:16]
         demand = TermsDemand(keys, tuple(seats.items()), proved, name)
         return CodeSelection(groups, provable, demand, needs_claim)
 
