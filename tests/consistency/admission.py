@@ -74,17 +74,18 @@ def _routes_to(state, request, feature, count):
     claims = [_at_price(state, own, price) for price in state.prices(feature)]
     if state.seat_codes(feature) or not claims:
         claims.insert(0, own)
+    if not any(_is_licensed(state, claim) for claim in claims):
+        # The pool may answer without a proof, which the application will then reject.
+        claims = [replace(claim, prover="") for claim in claims]
 
     booked = {each.claim.feature: each for each, _ in state.held_by(request.job)}
     if booking := booked.get(feature):
-        is_provable = any(each.price and each.is_covered_by(each.price) for each in claims)
-        wanted = own if is_provable else replace(own, prover="")
         steps = [
             Route(replace(claim, may_level=False), booking=booking)
             for claim in claims
             if claim.counted == booking.claim.counted
             if not claim.price
-            or (wanted.is_covered_by(claim.price) and claim.units <= booking.claim.units)
+            or (claim.is_covered_by(claim.price) and claim.units <= booking.claim.units)
         ]
         if steps:
             yield from (((0,), step) for step in steps)
@@ -215,7 +216,13 @@ def _is_counted_per_code(state, request, claim):
 
 def find_obstacles(state, request, route):
     """Return all that stands in the way of a route, except for the queue."""
-    found = [*_check_access(state, request, route), *_check_license(state, route)]
+    is_licensed, is_unproved = (
+        _is_licensed(state, route.claim),
+        request.proof and not route.claim.prover,
+    )
+    found = obstacle_if("license", route.claim.feature, not is_licensed, is_unproved)
+    found += obstacle_if("terms", route.claim.feature, False, is_unproved)
+    found += _check_access(state, request, route)
     found += _check_named_users(state, route.claim)
     if route.claim.units == inf:
         return found
@@ -223,7 +230,7 @@ def find_obstacles(state, request, route):
     found += _check_limits(after, route)
     if isinstance(request, TakeOffline):
         found += check_offline_rules(after, route.claim, request.hours)
-    if any(each.cause == "license" and each.is_certain for each in found):
+    if not is_licensed:
         return found
     found += _check_reuse(state, request, route)
     found += _check_seats(state, after, route)
@@ -233,11 +240,9 @@ def find_obstacles(state, request, route):
     return found
 
 
-def _check_license(state, route):
-    claim = route.claim
+def _is_licensed(state, claim):
     is_priced = not claim.price or (claim.is_covered_by(claim.price) and claim.units < inf)
-    is_licensed = is_priced and sold.usable_codes(state.codes, claim)
-    return obstacle_if("license", claim.feature, not is_licensed)
+    return is_priced and sold.usable_codes(state.codes, claim)
 
 
 def _check_access(state, request, route):
@@ -270,11 +275,11 @@ def _check_named_users(state, claim):
         removed = sum(bool(each.removal) for each in users) if own else 0
         possible = len(earlier) + removed >= places
     else:
-        possible = not _codes_with_a_place(state, claim)
+        possible = not codes_with_a_place(state, claim)
     return obstacle_if("named_users", claim.feature, certain, possible)
 
 
-def _codes_with_a_place(state, claim):
+def codes_with_a_place(state, claim):
     """Return the usable codes under which the user has or gets a place, whichever others have."""
     feature, usable = claim.counted, sold.usable_codes(state.codes, claim)
     if not state.count_places(feature) or _has_one_kind_of_place(state, feature):
@@ -316,7 +321,7 @@ def _check_reuse(state, request, route):
             and not any(holder.doom for holder in seat.holders)
             and all(code.share and claim.is_covered_by(code) for code in seat.codes)
             and all(_may_share(code, request, seat) for code in codes if code.share)
-            and seat.codes <= _codes_with_a_place(state, claim)
+            and seat.codes <= codes_with_a_place(state, claim)
             and not (claim.prover and len({code.prover for code in codes}) > 1)
         )
         differs = len({claim.edition, seat.claim.edition} - {""}) > 1 and not seat.is_outdated
@@ -361,7 +366,7 @@ def _check_terms(state, after, route):
         sold.count_unplaced(state.codes, _claims_on_codes(s, counted), counted)
         for s in (state, after)
     )
-    usable = _codes_with_a_place(state, claim)
+    usable = codes_with_a_place(state, claim)
     if now > was and len(sold.usable_codes(state.codes, claim)) < len(codes):
         return [Obstacle("terms", claim.feature)]
     if route.joins:

@@ -165,7 +165,7 @@ class Driver:
         session.until_hour, session.changed_s = grant.seats[0].until, self.pool.now()
         if session.status == "running":
             session.checkouts = list(wire.list_checkouts(response))
-            session.proofs = {seats.feature: seats.proof for seats in grant.seats}
+            session.proofs = {seats.feature: seats.proof for seats in grant.seats if seats.proof}
         if old:
             old.status = "ended"
 
@@ -280,16 +280,13 @@ class Driver:
         for session in self.sessions.values():
             if session.until_hour <= self.hour:
                 session.status = "ended"
-        leader, lasting = pool.server(pool.leader), len(self.list_sessions("offline", "booked"))
-        await pool.until(
-            lambda: (
-                sum(not each.written_off for each in leader.offline().seats)
-                + len(leader.bookings().bookings)
-                <= lasting
-            ),
-            "expired offline seats and bookings are freed",
-            TIMEOUT_S,
-        )
+        leader, now = pool.server(pool.leader), wire.write_time(self.hour)
+
+        def are_freed():
+            held = [*leader.offline().seats, *leader.bookings().bookings]
+            return all(each.until > now for each in held)
+
+        await pool.until(are_freed, "expired offline seats and bookings are freed", TIMEOUT_S)
 
     async def _interrupt(self, outage, name):
         pool = self.pool
@@ -333,7 +330,8 @@ class Driver:
         """Follow the rules of http-clients.rst until the checkout is renewed or lost."""
         pool, request = self.pool, session.request
         idle = [float(v.IDLE_S)] if session.is_idle else UNSET
-        body = HeartbeatRequest([checkout.token], nonce=wire.make_nonce(request), idle=idle)
+        nonce = wire.make_nonce(request) if checkout.feature in session.proofs else None
+        body = HeartbeatRequest([checkout.token], nonce=nonce, idle=idle)
         deadline_s = pool.now() + TIMEOUT_S
         while True:
             name = session.server
@@ -356,11 +354,11 @@ class Driver:
             return
         checkout.id, checkout.token = result.id, result.token or checkout.token
         checkout.server = result.server or name
-        if old := session.proofs[checkout.feature]:
+        if nonce:
             require(response.proof, "a heartbeat has no proof", request.id)
             index = result.license_code
             new = None if index is None else self._codes[response.proof.codes[index]]
-            if (new := wire.read_proof(request, new)) is not old:
+            if (new := wire.read_proof(request, new)) is not session.proofs[checkout.feature]:
                 self.events.append(v.Reproved(request.id, checkout.feature, new))
                 session.proofs[checkout.feature] = new
             require(not new or result.ttl <= new.max_ttl_s, "ttl above max_ttl", result)

@@ -15,6 +15,7 @@ from consistency.vocabulary import EXPIRY_GRACE_DAYS, TTL_S, Disagreement, repla
 
 SLACK_S = 3
 """How much later than its nominal time a timer may take effect."""
+RULE_CHANGES = v.InstallLicense | v.InstallPolicy | v.SetClockForward | v.AddUser | v.RemoveUser
 
 
 class Model:
@@ -82,6 +83,8 @@ def apply(state, operation, result, end_s):
     """Return the state after an operation. `result` is a `Denied` if the pool has refused it."""
     is_done = not isinstance(result, v.Denied)
     held = state.held_by(getattr(operation, "target", ""))
+    if isinstance(operation, RULE_CHANGES):
+        state = replace(state, outdated_requests=frozenset(state.pending))
     match operation:
         case v.Request():
             return replace(state, pending=(*state.pending, operation))
@@ -122,12 +125,9 @@ def apply(state, operation, result, end_s):
         case v.InstallLicense():
             state = _note_new_codes(state, replace(state, license=operation.codes))
         case v.InstallPolicy():
-            state = replace(_unsettle_linger(state), policy=operation.rules)
+            state = _unsettle_linger(replace(state, policy=operation.rules))
         case v.SetClockForward():
             state = _note_new_codes(state, replace(state, hour=state.hour + operation.hours))
-            for holding in state.holdings:
-                if holding.until_hour <= state.hour:
-                    state = _end(state, holding)
         case v.Outage():
             state = _note_outage(state, operation, end_s)
     return state
@@ -193,8 +193,8 @@ def _note_new_codes(before, state):
 def _unsettle_linger(state):
     """A new license or policy can end the lingering of a seat."""
     for old in state.holdings:
-        if old.lingers:
-            state = state.swap(old, replace(old, timeout=Timer(state.now_s, old.timeout.latest_s)))
+        if old.lingers and not all(_list_linger_times(state, old, old.claim)):
+            state = state.swap(old, replace(old, timeout=Timer(0, old.timeout.latest_s)))
     return state
 
 
@@ -270,6 +270,8 @@ def _remove_user(state, feature, name, is_done):
 def _list_timers(state, now_s):
     """For each timer that may have fired, yield whether it must have, and the state after it."""
     for holding in state.holdings:
+        if holding.until_hour <= state.hour:
+            yield True, _end(state, holding)
         if holding.timeout and holding.timeout.earliest_s <= now_s:
             yield holding.timeout.latest_s <= now_s, state.swap(holding, None)
         for holder in holding.holders:

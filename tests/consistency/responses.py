@@ -5,7 +5,6 @@ from math import inf
 from consistency import admission, sold
 from consistency.admission import (
     DENIAL_CODES,
-    Obstacle,
     find_obstacles,
     follow,
     is_blocked,
@@ -50,19 +49,17 @@ def find_excuses(state, request, parts=None, in_queue=True):
     """Return the obstacles that justify not granting a request. Without any, it must be granted."""
     part, *rest = parts or request.parts
     excuses, later = [], []
+    may_lack_routes = request in state.outdated_requests and (
+        request.alternatives or state.prices(part)
+    )
     for _, route in sorted(list_routes(state, request, part), key=lambda each: each[0]):
         obstacles = find_obstacles(state, request, route)
         if in_queue:
             obstacles += _check_queue(state, request, route)
-        if route.claim.prover and Obstacle("license", route.claim.feature) in obstacles:
-            # Without a code that the application trusts, the pool may try to serve it unproved.
-            unproved = replace(route, claim=replace(route.claim, prover=""))
-            obstacles += find_obstacles(state, request, unproved)
-            obstacles.append(Obstacle("terms", route.claim.feature, is_certain=False))
         if rest:
             after = state if is_blocked(obstacles) else follow(state, request, route)
             later += find_excuses(after, request, rest, in_queue)
-        if not obstacles:
+        if not obstacles and not may_lack_routes:
             return later
         excuses += obstacles
     return excuses + later
@@ -156,12 +153,17 @@ def _list_overtaken(state, after, request, route, were_blocked):
             routes = [route for part in other.parts for route in list_routes(state, other, part)]
             is_harmed = (
                 len(routes) == 1
+                and _accept_same_codes(state, its.claim, claim)
                 and {each.cause for each in excuses} <= {"seats", "queue"}
                 and is_blocked(excuses)
                 and not _may_never_fit(state, other)
             )
         if is_harmed:
             yield other.id
+
+
+def _accept_same_codes(state, one, other):
+    return len({admission.codes_with_a_place(state, claim) for claim in (one, other)}) == 1
 
 
 # Grants.
@@ -202,8 +204,9 @@ def _accept_seats(state, request, part, seats, were_blocked):
         require(not is_blocked(obstacles), f"granted despite {name_causes(obstacles)}", request.id)
         after = follow(state, request, route, seats)
         _check_payment(state, after, route, seats)
+        _check_takeover(state, request, route)
         _check_proof(state, request, wanted, seats)
-        overtaken = list(_list_overtaken(state, after, request, route, were_blocked))
+        overtaken = list(_list_overtaken(state, after, request, wanted, were_blocked))
         require(not overtaken, "served out of turn", f"{request.id} before {overtaken}")
         if not request.waits and len(request.parts) == 1:
             _check_preference(state, request, route, [r for its, r in routes if its < rank])
@@ -266,9 +269,7 @@ def _check_payment(state, after, route, seats):
 def _check_proof(state, request, route, seats):
     claim = route.claim
     if not seats.proof:
-        obstacles = find_obstacles(state, request, route) if request.proof else None
-        is_due = request.proof and Obstacle("license", claim.feature) not in obstacles
-        require(not is_due, "granted without a proof", request.id)
+        require(not claim.prover, "granted without a proof", request.id)
         return
     require(seats.proof in state.codes, "proved with an invalid code", seats)
     if request.proof:
@@ -291,6 +292,17 @@ def _check_preference(state, request, route, preferred):
         is_same = price and better.claim.price and better.claim.price.tariff == price.tariff
         if not is_same or better.replaces or better.booking is not route.booking:
             require(not _is_open(state, request, better), "a better route was open", better)
+
+
+def _check_takeover(state, request, route):
+    """A request ends no lingering seats beside one that is enough alone."""
+    claim = route.claim
+    if len(route.replaces) > 1 and len(request.parts) == 1 and not request.instead_of:
+        for old in route.replaces:
+            is_enough = old.claim.feature == claim.feature and old.claim.units >= claim.units
+            if is_enough and not (claim.level_group or old.claim.level_group):
+                alone = replace(route, replaces=(old,))
+                require(not _is_open(state, request, alone), "ended too many lingering seats")
 
 
 def _check_edition(state, request, route, seats):

@@ -17,7 +17,7 @@ SETTLE_S = 1.5
 """Servers learn of each other's seats and queues "within about a second"."""
 PATIENCE_S = 4.0
 """How much longer the pool gets for something that the model expects it to do by itself."""
-MAX_STATES = 100
+MAX_STATES = 50
 """A run ends early if the pool has made so many unobservable choices."""
 
 
@@ -102,8 +102,13 @@ class Run(logging.Handler):
         """`why` must predict a checkout, unless a timer may fire between the two."""
         if not isinstance(operation, v.Checkout) or operation.waits:
             return None
-        if self._list_timers() and isinstance(self.steps[-2].operation, v.Checkin):
-            await self.pool.advance(SETTLE_S)  # The other servers learn of a lingering seat.
+        may_reuse = self._list_timers() or any(code.share for code in self.model.states[0].codes)
+        if (
+            may_reuse
+            and len(self.pool.names) > 1
+            and isinstance(self.steps[-2].operation, v.Checkin)
+        ):
+            await self.pool.advance(SETTLE_S)  # The other servers learn that a seat can be reused.
         is_due = any(each.earliest_s < self.pool.now() + 1 for each in self._list_timers())
         return None if is_due else await self.driver.ask_why(operation)
 

@@ -105,6 +105,8 @@ class State:
     pending: tuple[Request, ...] = ()
     """The requests without a response, oldest first."""
     at_front: frozenset[str] = frozenset()
+    outdated_requests: frozenset[Request] = frozenset()
+    """Those that have waited through a change of the rules, but keep their list of alternatives."""
 
     def __repr__(self):
         users = [f"{each.user} of {each.feature}" for each in self.named_users]
