@@ -111,7 +111,7 @@ def _command_to_json_value(command: Command, version: int) -> list[Any]:
 
 def _read_command(plain: Any, version: int) -> Command:
     kind, body = _require_list(plain)
-    command: Command = _make_json_decoder(_COMMAND_TYPES[kind], version)(body)
+    command: Command = _make_json_decoder(cast(Any, _COMMAND_TYPES[kind]), version)(body)
     return command
 
 
