@@ -109,16 +109,19 @@ class FaultInjector:
                 await asyncio.sleep(waiting_s(self.rng, self.plan.calm_s))
                 if self.pool.log.length > _LONG_LOG:
                     self.pool.log.compact()
-                name = self.rng.choice(names)
-                self.done[name] += 1
-                self.note(name)
-                task = loop.create_task(self._faults()[name]())
+                task = loop.create_task(self.inject(self.rng.choice(names)))
                 pending[task] = None
                 task.add_done_callback(pending.pop)
         finally:
             for task in pending:
                 task.cancel()
             await asyncio.gather(*pending, return_exceptions=True)
+
+    def inject(self, name: str) -> Coroutine[Any, Any, None]:
+        """Count a fault, and return the coroutine that starts and heals it."""
+        self.done[name] += 1
+        self.note(name)
+        return self._faults()[name]()
 
     def _faults(self) -> dict[str, Callable[[], Coroutine[Any, Any, None]]]:
         return {

@@ -23,7 +23,7 @@ from licraft.testing.pool import InProcessPool
 ServerCall = Callable[[LicenseServer], "Any | Awaitable[Any]"]
 Endpoints = Mapping[tuple[str, str], Endpoint]
 
-CARRIED = ("/v1/authorizations", "/v1/heartbeats", "/v1/checkins", "/healthz")
+CARRIED = ("/v1/authorizations", "/v1/checkouts", "/v1/heartbeats", "/v1/checkins", "/healthz")
 CONNECT_S = 1.0
 GRANTED = 201
 
@@ -74,14 +74,16 @@ class Network:
         self._checkouts: dict[str, ServerCall] = {}
         self._endpoints: dict[str, tuple[LicenseServer, Endpoints]] = {}
 
-    async def call(self, server: str, call: str, request: Any, timeout_s: float) -> Any:
+    async def call(
+        self, server: str, call: str, request: Any, timeout_s: float, **more: Any
+    ) -> Any:
         """Call a server's handler, given by its attribute path. Raise NoAnswer on timeout."""
         rng, trouble = self._random, self.trouble
         answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         delay_s = rng.uniform(0.0005, 0.005)
         if rng.random() < trouble.late:
             delay_s = rng.uniform(0.0, trouble.late_s)
-        ask = partial(_call, call, request)
+        ask = partial(_call, call, request, **more)
         if call == "checkout":
             self._checkouts[request.id] = ask
         if rng.random() >= trouble.request_lost:
@@ -90,6 +92,11 @@ class Network:
             self._send(server, ask, rng.uniform(0.0, trouble.late_s), None)
         result = await _within(answer, timeout_s)
         return result[1] if isinstance(result, tuple) else result
+
+    def has_pending_requests(self) -> bool:
+        """Whether a request is under way, or at a server that still runs."""
+        servers = [None, *(self.pool.server(name) for name in self.pool.names)]
+        return any(server in servers for server in self.in_flight.values())
 
     def repeat(self, id: str, server: str):
         """Deliver a duplicate of a checkout request, possibly to a different server."""
@@ -208,8 +215,8 @@ class Network:
 Enter = Callable[[], bool]
 
 
-def _call(call: str, request: Any, server: LicenseServer) -> Any:
-    return attrgetter(call)(server)(*request if isinstance(request, tuple) else (request,))
+def _call(call: str, request: Any, server: LicenseServer, **more: Any) -> Any:
+    return attrgetter(call)(server)(*request if isinstance(request, tuple) else (request,), **more)
 
 
 async def _within(answer: asyncio.Future[Any], timeout_s: float) -> Any:

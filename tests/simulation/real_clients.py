@@ -162,7 +162,7 @@ class SimulatedTransport:
 
 
 def create_client(
-    way: SimulatedTransport, urls: Sequence[str], user: str = "", host: str = "host"
+    way: SimulatedTransport, urls: Sequence[str], user: str = "", host: str = "host", **more: Any
 ) -> AsyncClient:
     """Return a real client that uses the given simulated transport."""
     with (
@@ -176,6 +176,7 @@ def create_client(
             app="app",
             clock=way.clock.now,
             read_timeout_s=READ_S,
+            **more,
         )
 
 

@@ -8,8 +8,8 @@ import asyncio
 import random
 import traceback
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
-from contextlib import ExitStack, chdir
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from contextlib import ExitStack, chdir, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, time, timedelta
 from functools import lru_cache, partial
@@ -144,24 +144,24 @@ async def simulate(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
         notes = loop.create_task(run.upgrades.note())
         sampling = [loop.create_task(liveness.watch())] if liveness else []
         try:
-            await _watched(asyncio.sleep(chosen.duration_s), checker)
+            await watched(asyncio.sleep(chosen.duration_s), checker)
             trouble.cancel()
             orders.cancel()
             await asyncio.wait([trouble, orders])
             run.heal()
             trouble = loop.create_task(run.undrain())
             orders = loop.create_task(office.lift())
-            await _watched(run.membership.finished(4 * chosen.ttl_s + 60.0), checker)
+            await watched(run.membership.finished(4 * chosen.ttl_s + 60.0), checker)
             for client in clients:
                 client.habits.behave()
-            tallies["judged to hold again"] += await _watched(settling.recover(), checker)
+            tallies["judged to hold again"] += await watched(settling.recover(), checker)
             for client, life in zip(clients, lives, strict=True):
                 client.stopping = True
                 if client.idle:
                     life.cancel()
-            await _watched(asyncio.wait(lives), checker)
+            await watched(asyncio.wait(lives), checker)
             loop.look_s = 0.0  # Slow computing is a fault too: it can make a lease lapse.
-            await _watched(settling.settle(), checker)
+            await watched(settling.settle(), checker)
         finally:
             for task in (*lives, trouble, orders, notes, *sampling):
                 task.cancel()
@@ -205,7 +205,7 @@ def _each(*listeners: Callable[[bytes], None]) -> Callable[[str, bytes], None]:
     return tell
 
 
-async def _watched(work: Awaitable[T], checker: Checker) -> T:
+async def watched(work: Awaitable[T], checker: Checker) -> T:
     """Await `work`, but raise as soon as a violation is found."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualLoop)
@@ -270,6 +270,13 @@ VENDOR_KEY = VendorPrivateKey(VendorPublicKey("simulated", _SECRET.public_key())
 def run_plan(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
     """Simulate a plan in virtual time. An exception includes the recent trace."""
     trace = trace or Trace()
+    with simulated_process(chosen, trace):
+        return run_virtual(simulate(chosen, trace))
+
+
+@contextmanager
+def simulated_process(chosen: Plan, trace: Trace) -> Iterator[None]:
+    """Make this process deterministic for a plan, and add the recent trace to any exception."""
     try:
         # File paths must be the same in every run, because servers send some to their peers.
         with scratch() as folder, chdir(folder), seeded(chosen.seed), ExitStack() as release:
@@ -287,7 +294,7 @@ def run_plan(chosen: Plan, trace: Trace | None = None) -> Counter[str]:
                     "simulation.checkers.all",
                 ):
                     release.enter_context(patch(f"{reader}.decode_entry", once))
-            return run_virtual(simulate(chosen, trace))
+            yield
     except Exception as fault:
         fault.add_note("\n".join(("what happened before:", *trace.lines)))
         fault.add_note(f"{chosen}")

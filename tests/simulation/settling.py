@@ -85,7 +85,7 @@ class Settling:
         # Delayed requests may still check out seats.
         late_s = 2 * ttl_s + pool.server(pool.names[0]).state.lease_s
         await pool.until(
-            lambda: not self._has_pending_requests(), "every request is answered", late_s
+            lambda: not self.network.has_pending_requests(), "every request is answered", late_s
         )
         server = pool.server(pool.names[0])
         for id, kept in list(server.state.kept.items()):
@@ -153,11 +153,6 @@ class Settling:
         return any(
             sum(self.pool.server(name).grants.ledger.in_use.values()) for name in self.pool.names
         )
-
-    def _has_pending_requests(self) -> bool:
-        """Whether a request is under way, or at a server that still runs."""
-        servers = [None, *(self.pool.server(name) for name in self.pool.names)]
-        return any(server in servers for server in self.network.in_flight.values())
 
     def _busy(self) -> bool:
         """Return whether any seats are still being requested, moved or retired."""

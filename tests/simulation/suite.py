@@ -22,6 +22,7 @@ from typing import Any
 import click
 
 from simulation import all_mutants
+from simulation.combinations import run as combinations
 from simulation.run import Outcome, try_plan, try_run
 from simulation.scenarios import SCENARIOS, chosen
 from simulation.shrink import shrink_plan
@@ -50,6 +51,9 @@ def run(seed: int, scenario: str, whole: bool = False, **changes: object) -> Run
     if scenario in SITE_SCENARIOS:
         plan = make_plan(seed, **SITE_SCENARIOS[scenario] | changes)
         name, attempt = scenario, partial(try_run, partial(run_site_plan, plan))
+    elif scenario == combinations.SCENARIO:
+        plan = combinations.make_plan(seed, **changes)
+        name, attempt = scenario, partial(try_run, partial(combinations.run_plan, plan))
     else:
         name, plan = chosen(seed, scenario, **changes)
         attempt = partial(try_plan, plan)
@@ -103,7 +107,9 @@ class Seeds(click.ParamType):
 @click.option("--seeds", type=Seeds(), default="1:20", help="From A to B - 1, or one number.")
 @click.option("--minutes", type=float, help="Begin no further seed after so long.")
 @click.option(
-    "--scenario", type=click.Choice(sorted([*SCENARIOS, *SITE_SCENARIOS])), help="For all seeds."
+    "--scenario",
+    type=click.Choice(sorted([*SCENARIOS, *SITE_SCENARIOS, combinations.SCENARIO])),
+    help="For all seeds.",
 )
 @click.option("--jobs", type=int, default=os.cpu_count() or 1, show_default="all processors")
 @click.option("--json", "as_json", is_flag=True, help="A line for each seed, then the sum.")
@@ -126,8 +132,8 @@ def main(
     if faults:
         click.echo(all_mutants.table())
         return
-    if shrink and scenario in SITE_SCENARIOS:
-        raise click.UsageError("--shrink works only on scenarios with a single pool")
+    if shrink and scenario and scenario not in SCENARIOS:
+        raise click.UsageError(f"--shrink does not work on the scenario {scenario}")
     begun_s = time.monotonic()
     until_s = begun_s + 60 * minutes if minutes is not None else float("inf")
     runs: list[Run] = []

@@ -25,7 +25,7 @@ class Entitlement:
         self._deployed = {name: pool.deployed for name, pool in features.items()}
         self._sequence = entry.state.license.sequence
         for name, pool in features.items():
-            most = max(pool.entitled, granted.get(name, 0), before.get(name, 0))
+            most = max(pool.licensed_plus_overdraft, granted.get(name, 0), before.get(name, 0))
             if pool.deployed > most and entry.index == entry.follows + 1:
                 return f"{pool.deployed} of {name} deployed, {pool.entitled} entitled"
         return ""
@@ -41,5 +41,5 @@ class Entitlement:
                     command.license, state.pool, state.pool_day, pool_key=state.pool_key
                 )
                 for name, part in found.items():
-                    most[name] = max(most.get(name, 0), part.count)
+                    most[name] = max(most.get(name, 0), part.count + part.overdraft)
         return most
