@@ -9,7 +9,7 @@ import random
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from queue_model import Model, Request, Rules, Seat, tally
 from support.mutants import Mutant, assert_killed_by_a_seed
@@ -280,6 +280,7 @@ def run(seed: int):
 
 
 @given(st.integers(0, 2**32))
+@example(75)  # Sharers at two servers ask at once for a lingering seat.
 @examples(0.25)
 def test_the_pool_serves_and_lists_its_queue_as_the_model_does(seed):
     run(seed)

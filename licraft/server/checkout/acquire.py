@@ -362,6 +362,12 @@ class SeatAcquirer:
     async def _commit_all_then_grant(
         self, attempt: AcquireAttempt, plans: GrantPlans
     ) -> Granted | Setback:
+        # Announce new shared seats first, so that only one server collects their lingering seats.
+        for group in [plan.share_group for _, plan in plans if plan.share_group]:
+            attempt.offered_groups.add(group)
+            self._modes.offers.expect_seat(group)
+            if setback := await self.remote.commit_offer(attempt, group):
+                return setback
         if any(plan.takeover.ended for _, plan in plans) and (
             setback := await self.remote.collect_lingering_seats(attempt, plans)
         ):
@@ -528,7 +534,6 @@ class SeatAcquirer:
         Depending on the grant plan, this method does one of the following:
 
         * Joins a shared seat on another server.
-        * Announces that other clients may share the request's new seat.
         * Commits a quota claim.
         * Takes seats from the job's booking.
         """
@@ -537,11 +542,6 @@ class SeatAcquirer:
             return (
                 None if is_joined else await self.remote.try_offers(attempt, request, plan.offers)
             )
-        if plan.share_group:
-            attempt.offered_groups.add(plan.share_group)
-            self._modes.offers.expect_seat(plan.share_group)
-            if setback := await self.remote.commit_offer(attempt, plan.share_group):
-                return setback
         return await self._claim_quota_or_booked_seats(attempt, request, plan)
 
     async def _claim_quota_or_booked_seats(

@@ -162,9 +162,8 @@ class RemoteSeatBroker:
             join.group = offer.group
             reply = await self._send_request(offer.server, join)
             while reply.pending and self._context.now() < until_s:
-                await asyncio.sleep(
-                    _POLL_INTERVAL_S
-                )  # The other request needs a commit or a borrow.
+                # The other request needs a commit or a borrow.
+                await asyncio.sleep(_POLL_INTERVAL_S)
                 reply = await self._send_request(offer.server, join)
             if reply.shared is not None:
                 kind = GrantKind.ALREADY_GRANTED if reply.is_repeated else GrantKind.SHARE
@@ -286,9 +285,8 @@ class RemoteSeatBroker:
         join = self.build_join_request(
             request, AcquireRequest([request], client, 0.0, term=fields.term)
         )
-        join.mark = structs.replace(
-            mark_of(fields), request=""
-        )  # Not a repetition of that request.
+        # This is not a repetition of the original request.
+        join.mark = structs.replace(mark_of(fields), request="")
         for offer in sharing.preferred_offers(checkout):
             shared = (await self._send_request(offer.server, join)).shared
             if shared is not None and shared.token != token:
