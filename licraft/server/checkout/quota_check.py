@@ -98,11 +98,12 @@ class QuotaChecker:
             return _UNLIMITED
         quotas = self._name_quotas(request, plan, demand, self._list_replaced_ids(request, plan))
         reserved = quotas.pop(_RESERVED, None)
+        may_pass = overtakes or reserved is not None or plan.kind is GrantKind.BOOKED
         for name, quota in quotas.items():
             if quota.is_short:
-                blocker = name, quota.needed
+                # The blocker is the same as below, or each grant would move the whole wait list.
+                blocker = name, quota.needed, may_pass
                 return QuotaCheckResult((name,), blocker, _wait_reason(quota), quota.kind in _CAPS)
-        may_pass = overtakes or reserved is not None or plan.kind is GrantKind.BOOKED
         for name, quota in quotas.items():
             if not self._quota_waiters.has_waiters(name):
                 continue
