@@ -390,6 +390,10 @@ def test_unreferenced_client_checks_in_its_seats_despite_reference_cycles(pool, 
         window.client = AsyncClient(pool.urls)
         await window.client.checkout("cad", on_lost=window.lost)
 
+    def is_checked_in():
+        gc.collect()  # Each time, because the client's thread may still be ending the checkout.
+        return not in_use(pool)
+
     async def service():
         await request()
         gc.collect()
@@ -397,8 +401,7 @@ def test_unreferenced_client_checks_in_its_seats_despite_reference_cycles(pool, 
 
     def run(warned):
         asyncio.run(service()) if kind == "async" else plain()
-        gc.collect()
-        eventually(lambda: not in_use(pool))
+        eventually(is_checked_in)
         eventually(lambda: any("never closed" in str(each.message) for each in warned))
 
     with pytest.warns(ResourceWarning, match="never closed") as warned:
