@@ -123,3 +123,14 @@ class ProductDemand:
     """The product's other prices in the same units. All remaining seats count against `cap`."""
     owner: tuple[str, ...] = ()
     """The `LevelGroup.owner` of the group that it joins or starts."""
+
+
+def rank_payment(
+    units: int, member: ProductClaim | None, *, is_price: bool, is_booked: bool = False
+) -> int:
+    """Return the position of a way to pay `units`. What the user already pays for comes first."""
+    if member is not None and units < member.units:
+        return 3 if units else 0
+    if not is_price:
+        return 2
+    return 1 if is_booked else 4

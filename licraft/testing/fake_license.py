@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from licraft.client._alternatives import choose_denial
 from licraft.client.license_terms import RequiredTerms, utc_now
 from licraft.core.leveling import group_charge, make_member, seats_left_in_table
-from licraft.core.prices import Price, ProductClaim
+from licraft.core.prices import Price, ProductClaim, rank_payment
 from licraft.core.product_version import covers_version, version_coverage_sort_key
 from licraft.errors import Denied, InvalidRequest, NoSeatsAvailable, NotLicensed, UnknownFeature
 from licraft.schema.checkouts import ClientInfo, FeatureCount
@@ -94,12 +94,10 @@ class FakeLicense:
         self, feature: str, count: int, required: RequiredTerms, client: ClientInfo
     ) -> FakeGrant | Denied:
         """Return the first way to serve a request, or its denial. The caller records a grant."""
-        denials = []
-        for answer in self._try_each_payment(feature, count, required, client):
-            if isinstance(answer, FakeGrant):
-                return answer
-            denials.append(answer)
-        if denials:
+        answers = list(self._try_each_payment(feature, count, required, client))
+        if grants := [each for each in answers if isinstance(each, FakeGrant)]:
+            return min(grants, key=_rank_grant)
+        if denials := [each for each in answers if not isinstance(each, FakeGrant)]:
             return choose_denial(denials)
         if feature in self._products:
             return NotLicensed(f"{feature}: the license has expired", "not_licensed")
@@ -170,6 +168,10 @@ class FakeLicense:
     def _list_members(self, group: str) -> list[ProductClaim]:
         members = (grant.member for grant in self.grants.values())
         return [member for member in members if member is not None and member.group == group]
+
+
+def _rank_grant(grant: FakeGrant) -> int:
+    return rank_payment((grant.paid or grant).count, grant.member, is_price=grant.paid is not None)
 
 
 def _merge_codes(codes: Sequence[PriceCode]) -> list[_Offer]:

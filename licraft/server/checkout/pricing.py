@@ -17,7 +17,7 @@ from licraft.core.leveling import make_member
 from licraft.core.license import CodeStatus
 from licraft.core.licensed_prices import LicensedPrice, find_current_price
 from licraft.core.pool_held_seats import PoolHeldSeats, booked_seats_id
-from licraft.core.prices import Price, Product, ProductClaim, ProductDemand
+from licraft.core.prices import Price, Product, ProductClaim, ProductDemand, rank_payment
 from licraft.core.product_version import covers_version
 from licraft.core.state import PoolState
 from licraft.schema.checkouts import CheckoutRequest
@@ -369,11 +369,8 @@ class Pricing:
 
 
 def _rank_by_cost(way: SeatRequest) -> int:
-    """Put first what the user has already paid for, wholly or in part."""
-    is_discounted = way.member is not None and way.count < way.member.units
-    if is_discounted:
-        return 3 if way.count else 0
-    return 2 if way.product is None else 1 if way.booking else 4
+    is_price = way.product is not None
+    return rank_payment(way.count, way.member, is_price=is_price, is_booked=bool(way.booking))
 
 
 def _make_request(
