@@ -441,3 +441,11 @@ async def test_a_request_does_not_overtake_by_asking_for_a_proof():
         assert not is_granted(await office.ask("cy", proof=True))
         await office.leave(held)
         assert is_granted(await waiting)
+
+
+async def test_the_cap_of_one_price_does_not_lower_a_limit_on_offline_seats():
+    async with open_office() as office:
+        await office.install(office.code(9), office.price(1, 1), office.price(2, 1))
+        await office.set_policy("offline: flow, for: everyone, time: 30d, together: 3")
+        assert all([is_granted(await office.go_offline(user, "flow")) for user in USERS[:2]])
+        assert (await office.go_offline("cy", "flow")).cause == "cap"

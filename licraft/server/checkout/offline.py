@@ -563,7 +563,8 @@ class OfflineCheckoutHandler:
         if counts_product and paid:
             units = paid.price.units_for(1)
             total = min(paid.price.cap or MAX_SEATS, total // units if units else MAX_SEATS)
-        return HoldLimits(min(rule.seats, max(0, total - rule.kept)), counts_product, policy)
+        most = min(rule.seats, max(0, total - rule.kept)) if rule.kept else rule.seats
+        return HoldLimits(most, counts_product, policy)
 
     def _add_license_limits(
         self,
