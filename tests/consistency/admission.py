@@ -93,7 +93,7 @@ def _routes_to(state, request, feature, count):
 
     exchanged = [each for each, _ in state.held_by(request.instead_of) if len(each.holders) == 1]
     for position, claim in enumerate(claims):
-        if claim.price and (units := booked.get(claim.counted)) and not units.claim.price:
+        if claim.price and claim.units and (units := booked.get(claim.counted)) and not units.claim.price:
             yield (1, position), Route(replace(claim, may_level=False), booking=units)
         rank = _rank_payment(state, claim), position
         held = state.holdings_of(claim.counted)
@@ -224,14 +224,12 @@ def find_obstacles(state, request, route):
     found += obstacle_if("terms", route.claim.feature, False, is_unproved)
     found += _check_access(state, request, route)
     found += _check_named_users(state, route.claim)
-    if route.claim.units == inf:
-        return found
     after = follow(state, request, route)
-    found += _check_limits(after, route)
     if isinstance(request, TakeOffline):
         found += check_offline_rules(after, route.claim, request.hours)
     if not is_licensed:
         return found
+    found += _check_limits(after, route)
     found += _check_reuse(state, request, route)
     found += _check_seats(state, after, route)
     found += _check_terms(state, after, route)
@@ -384,11 +382,16 @@ def _check_terms(state, after, route):
 
 
 def _claims_on_codes(state, counted):
-    return [
-        replace(each.claim, is_shared=False, offline_hours=0) if each.is_outdated else each.claim
-        for each in state.holdings_of(counted)
-        if not each.is_booking
-    ]
+    """Return the claims in use. Seats with options that are no longer sold fit under any code."""
+    options = {code.options for code in state.seat_codes(counted)}
+
+    def loosen(holding):
+        claim = replace(holding.claim, is_shared=False, offline_hours=0)
+        is_sold = all(code.options in options for code in holding.codes)
+        return claim if is_sold else replace(claim, edition="")
+
+    held = [each for each in state.holdings_of(counted) if not each.is_booking]
+    return [loosen(each) if each.is_outdated else each.claim for each in held]
 
 
 def _has_room(state, route, codes):
@@ -398,7 +401,7 @@ def _has_room(state, route, codes):
     has_overdraft = state.capacity(claim.counted) == sold.count_seats(all_codes)
 
     def is_within(holding, some):
-        if holding.is_outdated or (claim.prover and holding.claim.prover):
+        if holding.is_outdated or (claim.prover and (holding.claim.prover or holding.request.proof)):
             return True
         if holding.is_booking or _is_counted_per_code(state, holding.request, holding.claim):
             return bool(holding.codes & some)
@@ -491,39 +494,37 @@ def _check_limits(after, route):
 def _check_reservations(state, after, route):
     """A grant must leave enough free seats for the unused part of other users' reservations."""
     claim, counted = route.claim, route.claim.counted
-    if route.joins or route.booking:
+    reservations = list_reservations(state, counted)
+    if route.joins or route.booking or not reservations:
         return []
-    rules = list_reservations(state, counted)
-    if not rules:
-        return []
-    capacity = left = state.capacity(counted)
-    kept_least = kept_most = 0
-    has_own = is_within_own = False
-    for rule, units in rules:
-        seats, left = min(units, left), max(0, left - units)
+    rules = [rule for rule, _ in reservations]
+    free = state.capacity(counted) - after.count_taken(counted)
+    if any(rule.version or rule.feature != counted for rule in rules):
+        # What these keep free depends on the codes and prices that the pool has chosen.
+        is_tight = free < sum(units for _, units in reservations) or any(r.version for r in rules)
+        return obstacle_if("reservation", claim.feature, False, is_tight)
+
+    # A seat fills only one reservation, even if its holders have several.
+    overlap = any(
+        sum(any(map(rule.matches, holding.clients)) for rule in rules) > 1
+        for holding in after.holdings_of(counted)
+    )
+    left, kept_least, kept_most, may_use_own = state.capacity(counted), 0, 0, False
+    for rule in rules:
+        seats = min(rule.seats, left)
+        left -= seats
         least, most = count_usage(after.holdings, counted, rule.matches)
-        is_plain = rule.feature == counted and not rule.version
-        # A client's seats fill only one of its reservations.
-        clients = [client for each in after.holdings_of(counted) for client in each.clients]
-        overlaps = any(
-            rule.matches(c) and r.matches(c) for r, _ in rules if r is not rule for c in clients
-        )
-        is_shared = any(each.claim.is_shared for each in after.holdings_of(counted))
-        if rule.matches(claim.client):
-            has_own |= least <= units or overlaps or is_shared or not is_plain
-            is_within_own |= is_plain and most <= seats
-            kept_most += units * (overlaps or not is_plain)
+        least = 0 if overlap else least
+        if not rule.matches(claim.client):
+            kept_least += max(0, seats - most)
+        elif most <= seats and not overlap:
+            return []
         else:
-            kept_least += max(0, seats - most) * (
-                (is_plain and len(rules) == 1)
-                or all(r.feature == counted and not r.version for r, _ in rules)
-            )
-            kept_most += units if overlaps or is_shared or not is_plain else max(0, units - least)
-    free = capacity - after.count_taken(counted)
-    takes = after.count_taken(counted) > state.count_taken(counted)
-    certain = 0 <= free < kept_least and takes and not has_own
-    possible = (free < kept_most and not is_within_own) or any(rule.version for rule, _ in rules)
-    return obstacle_if("reservation", claim.feature, certain, possible)
+            may_use_own |= least <= seats
+        kept_most += max(0, seats - least)
+    takes_more = after.count_taken(counted) > state.count_taken(counted)
+    certain = 0 <= free < kept_least and takes_more and not may_use_own
+    return obstacle_if("reservation", claim.feature, certain, free < kept_most)
 
 
 def list_reservations(state, counted):

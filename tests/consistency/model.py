@@ -261,7 +261,7 @@ def _remove_user(state, feature, name, is_done):
     if old.first_used_hour == inf:
         return state.swap_user(old, None)
     removal = Timer(state.now_s + TTL_S, state.now_s + 2 * TTL_S)
-    return state.swap_user(old, replace(old, removal=removal, removed_hour=state.hour))
+    return state.swap_user(old, replace(old, removal=removal, removed_hour=state.hour, free_hour=_find_reassignment_hour(state, old)))
 
 
 # Timers.
@@ -278,15 +278,24 @@ def _list_timers(state, now_s):
             if holder.timeout and (holder.timeout.earliest_s <= now_s or holder.doom):
                 yield holder.timeout.latest_s <= now_s, _leave(state, holding, holder, now_s)
     for user in state.named_users:
-        if user.removal and (user.removal.earliest_s <= now_s or user.removed_hour < state.hour):
-            codes, held = state.seat_codes(user.feature), state.holdings_of(user.feature)
-            wait_hours = max((code.reassign_hours for code in codes), default=0)
-            is_away = any(h.claim.client.user == user.user and not h.is_checkout for h in held)
-            if state.hour >= user.first_used_hour + wait_hours and not is_away:
-                is_overdue = (
-                    user.removal.latest_s <= now_s and state.hour > user.first_used_hour + 24
-                )
-                yield is_overdue, state.swap_user(user, None)
+        if user.removal and _may_free_place(state, user, now_s):
+            has_waited = state.hour > user.first_used_hour + v.Code.reassign_hours
+            yield user.removal.latest_s <= now_s and has_waited, state.swap_user(user, None)
+
+
+def _may_free_place(state, user, now_s):
+    """See named-users.rst, "Remove a user". The `ttl` also passes when the clock moves."""
+    held = [each for each in state.holdings_of(user.feature) if each.claim.client.user == user.user]
+    return (
+        state.hour >= min(user.free_hour, _find_reassignment_hour(state, user))
+        and (user.removal.earliest_s <= now_s or user.removed_hour < state.hour)
+        and all(each.is_checkout for each in held)
+    )
+
+
+def _find_reassignment_hour(state, user):
+    waits = [code.reassign_hours for code in state.seat_codes(user.feature)]
+    return user.first_used_hour + max(waits, default=0)
 
 
 # Events.

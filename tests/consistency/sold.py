@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from functools import lru_cache
 from itertools import combinations, product
 
-from consistency.vocabulary import Client, Code, Terse, value
+from consistency.vocabulary import Client, Code, Terse, replace, value
 
 
 @value
@@ -156,7 +156,13 @@ def exceeds_cap(codes, claims, claim):
 
 
 def have_places(codes, claims, feature):
-    """Return whether a feature's named places can be given out so that all claims are covered."""
+    """Return whether a feature has named places for all users, and for those with a proof."""
+    unproved = [replace(claim, prover="", proof=None) for claim in claims]
+    proved = [claim for claim in claims if claim.prover]
+    return _can_place_users(codes, unproved, feature) and _can_place_users(codes, proved, feature)
+
+
+def _can_place_users(codes, claims, feature):
     named = [code for code in seat_codes(codes, feature) if code.named_users]
     needs = {(c.client.user, usable_codes(codes, c)) for c in claims if c.counted == feature}
     for chosen in product(*([(user, code) for code in its] for user, its in needs if named)):

@@ -92,6 +92,8 @@ class NamedUser(Terse):
     """The sets of options for which the user may have a place."""
     removal: Timer | None = None
     removed_hour: float = inf
+    free_hour: float = inf
+    """The end of the vendor's waiting time, as of the removal."""
 
 
 @value
