@@ -100,7 +100,7 @@ def _routes_to(state, request, feature, count):
         for seat in held:
             if _may_join(state, request, claim, seat):
                 yield (*rank, 0), Route(claim, joins=seat)
-        spare = [h for h in held if _lingers_for(h, claim) or (h in exchanged and not h.job)]
+        spare = [h for h in held if _lingers_for(h, claim.client) or (h in exchanged and not h.job)]
         for size in range(1, len(spare) + 1):
             for old in combinations(spare, size):
                 is_alike = all(_is_same_product(each.claim, claim) for each in old)
@@ -148,9 +148,18 @@ def _may_share(code, request, seat):
     return is_alike and len(staying) < code.share_limit
 
 
-def _lingers_for(holding, claim):
+def _lingers_for(holding, client):
     key = "user", "host"
-    return holding.lingers and holding.claim.client.group(key) == claim.client.group(key)
+    return holding.lingers and holding.claim.client.group(key) == client.group(key)
+
+
+def may_free_first(state, request, holding):
+    """Lingering units are freed before they enter or leave a leveled group, so may go to others."""
+    return _lingers_for(holding, request.client) and any(
+        holding in route.replaces and holding.claim.level_group != route.claim.level_group
+        for part in request.parts
+        for _, route in list_routes(state, request, part)
+    )
 
 
 def follow(state, request, route, seats=None):
@@ -221,7 +230,8 @@ def find_obstacles(state, request, route):
         request.proof and not route.claim.prover,
     )
     found = obstacle_if("license", route.claim.feature, not is_licensed, is_unproved)
-    found += obstacle_if("terms", route.claim.feature, False, is_unproved)
+    for cause in ("terms", "named_users"):
+        found += obstacle_if(cause, route.claim.feature, False, is_unproved)
     found += _check_access(state, request, route)
     found += _check_named_users(state, route.claim)
     after = follow(state, request, route)
@@ -505,8 +515,9 @@ def _check_reservations(state, after, route):
         return obstacle_if("reservation", claim.feature, False, is_tight)
 
     # A seat fills only one reservation, even if its holders have several.
+    with_lent = state.rules("reserve", counted, *(c.feature for c in state.codes if c.paid_with == counted))
     overlap = any(
-        sum(any(map(rule.matches, holding.clients)) for rule in rules) > 1
+        sum(any(map(rule.matches, holding.clients)) for rule in with_lent) > 1
         for holding in after.holdings_of(counted)
     )
     left, kept_least, kept_most, may_use_own = state.capacity(counted), 0, 0, False

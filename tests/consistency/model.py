@@ -274,6 +274,8 @@ def _list_timers(state, now_s):
             yield True, _end(state, holding)
         if holding.timeout and holding.timeout.earliest_s <= now_s:
             yield holding.timeout.latest_s <= now_s, state.swap(holding, None)
+        elif any(admission.may_free_first(state, each, holding) for each in state.pending):
+            yield False, state.swap(holding, None)
         for holder in holding.holders:
             if holder.timeout and (holder.timeout.earliest_s <= now_s or holder.doom):
                 yield holder.timeout.latest_s <= now_s, _leave(state, holding, holder, now_s)

@@ -3,7 +3,7 @@
 from math import inf
 
 from consistency import admission, sold
-from consistency.admission import (
+from consistency.admission import (Obstacle,
     DENIAL_CODES,
     find_obstacles,
     follow,
@@ -57,7 +57,7 @@ def find_excuses(state, request, parts=None, in_queue=True):
         if in_queue:
             obstacles += _check_queue(state, request, route)
         if rest:
-            after = state if is_blocked(obstacles) else follow(state, request, route)
+            after = state if Obstacle("license", route.claim.feature) in obstacles else follow(state, request, route)
             later += find_excuses(after, request, rest, in_queue)
         if not obstacles and not may_lack_routes:
             return later
@@ -68,6 +68,8 @@ def find_excuses(state, request, parts=None, in_queue=True):
 def check_denial(state, request, denial):
     excuses = find_excuses(state, request)
     require(excuses, f"denied with {denial.code} for no reason", denial)
+    if request in state.outdated_requests:  # The price that it was waiting for may be gone.
+        excuses += [Obstacle("license", part, is_certain=False) for part in request.parts]
     fitting = [each for each in excuses if denial.code in DENIAL_CODES[each.cause]]
     if denial.cause in DENIAL_CODES:
         fitting = [each for each in fitting if each.cause == denial.cause]
