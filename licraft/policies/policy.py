@@ -345,7 +345,9 @@ class Policy:
         reserved = self.list_reservations(feature, at, versions, sold)
         if reserved:
             usable = (r for r in self._list_reserving(feature, sold) if r.product in ("", product))
-            keys[next((r.key for r in usable if r.rule.matches(person)), reserved[-1][0])] = None
+            own = (r.key for r in usable if r.rule.matches(person))
+            keeping = {key for key, seats in reserved if seats}  # Active now, and not lent.
+            keys[max(own, key=keeping.__contains__, default=reserved[-1][0])] = None
         return QuotaDemand(tuple(keys), tuple(limits), reserved) if keys else None
 
     def _list_limits(self, feature: str, product: str) -> list[PolicyRule]:
@@ -420,7 +422,7 @@ class Policy:
             own = (
                 r.key for r in reserving if r.product in ("", product) and applies(r.rule, r.key)
             )
-            found.append(next(own, unreserved_counter(feature)))
+            found.append(max(own, key=keys.__contains__, default=unreserved_counter(feature)))
         return tuple(dict.fromkeys(found))
 
     def list_reservations(

@@ -449,3 +449,63 @@ async def test_the_cap_of_one_price_does_not_lower_a_limit_on_offline_seats():
         await office.set_policy("offline: flow, for: everyone, time: 30d, together: 3")
         assert all([is_granted(await office.go_offline(user, "flow")) for user in USERS[:2]])
         assert (await office.go_offline("cy", "flow")).cause == "cap"
+
+
+@pytest.mark.parametrize("idle", ["lend: true", "hours: 1:00-2:00"])
+async def test_a_reservation_that_keeps_no_seats_does_not_hide_the_next(idle):
+    async with open_office() as office:
+        await office.install(office.code(2))
+        rule = "reserve: cad, for: ann, seats: 1"
+        await office.set_policy(f"{rule}, {idle}", rule)
+        seats = [await office.ask(user) for user in ("bob", "cy", "ann")]
+        assert list(map(is_granted, seats)) == [True, False, True]
+
+
+@pytest.mark.parametrize("waiter_has_proof", [False, True])
+async def test_a_waiter_holds_up_others_only_if_its_codes_can_be_combined(waiter_has_proof):
+    async with open_office() as office:
+        await office.install(office.code(2, options=BASIC), office.code(1, options=PRO))
+        await office.ask("ann")
+        asked = office.ask("bob", count=3, proof=waiter_has_proof, wait=9.0)
+        waiting = asyncio.ensure_future(asked)
+        await office.pool.advance(2.0)
+        assert is_granted(await office.ask("cy", proof=not waiter_has_proof)) == waiter_has_proof
+        await waiting
+
+
+async def test_a_job_gets_a_features_own_seats_when_its_booked_units_are_spent():
+    async with open_office() as office:
+        await office.install(office.code(1), office.code(1, feature="flow"), office.price(1))
+        await office.book(cad=1)
+        seats = [await office.ask("ann", "flow", booking="job") for _ in range(2)]
+        assert all(map(is_granted, seats))
+        assert [bool(seat.paid) for seat in seats] == [True, False]
+
+
+async def test_a_step_gets_own_seats_after_its_booked_price_has_expired():
+    async with open_office() as office:
+        price = office.price(1, expires=office.in_days(0))
+        await office.install(office.code(2), office.code(1, feature="flow"), price)
+        await office.book(9 * DAY_S, flow=2)
+        await office.pass_days(2)
+        assert is_granted(await office.ask("ann", "flow", booking="job"))
+
+
+async def test_the_last_seat_of_a_limit_is_granted_beside_an_unsuitable_shared_seat():
+    async with open_office() as office:
+        shared = office.code(2, options={"share": "user"})
+        await office.install(shared, office.code(2, options=PRO))
+        await office.set_policy("limit: cad, for: everyone, each: 2")
+        await office.ask("ann")
+        await office.pool.advance(1.0)
+        assert is_granted(await office.ask("ann", options=ASK_PRO))
+
+
+async def test_lingering_leveled_units_make_room_in_a_limit_that_they_exceed():
+    async with open_office() as office:
+        price = office.price(3, level="user", options={"linger": "1m"})
+        await office.install(office.code(5), price)
+        seat = await office.ask("ann", "flow")
+        await office.set_policy("limit: cad, for: everyone, each: 2")
+        await office.leave(seat)
+        assert is_granted(await office.ask("ann"))

@@ -153,7 +153,11 @@ class CheckoutHandler:
         term = self._inherit_time_limit(request, instead_of) if instead_of else None
         if isinstance(term, Problem):
             return self._deny(request_own_seats(request), term)
-        if way is None and (request.feature in self._licenses.terms.prices or request.alternatives):
+        if way is None and (
+            request.feature in self._licenses.terms.prices
+            or request.alternatives
+            or (request.booking and self._admission.pricing.has_alternatives(request))
+        ):
             ways = self._admission.pricing.list_alternatives(request)
             if len(ways) > 1:
                 ways = [msgspec.structs.replace(each, id=id) for each in ways]

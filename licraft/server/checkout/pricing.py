@@ -67,6 +67,8 @@ class Pricing:
 
     def has_alternatives(self, request: CheckoutRequest) -> bool:
         """Return whether a request might be served from more than its feature's own seats."""
+        if request.booking and self.is_product(request.feature):
+            return True  # It may have been booked at a price that has expired.
         return request.feature in self._licenses.terms.prices or bool(request.alternatives)
 
     def list_alternatives(
@@ -244,7 +246,7 @@ class Pricing:
     def update(self, request: SeatRequest, *, may_level: bool) -> SeatRequest | Problem:
         """Return a waiting request at the current price, or a denial if that price is gone."""
         asked = request.asked
-        is_step = asked.booking and (request.booking or self._is_booked(asked))
+        is_step = asked.booking and ((request.booking and request.price) or self._is_booked(asked))
         if is_step and (steps := self._list_job_steps(asked)):
             alike = [step for step in steps if step.price == request.price] or steps
             return structs.replace(alike[0], id=request.id)

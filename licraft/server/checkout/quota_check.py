@@ -18,7 +18,7 @@ from msgspec import structs
 
 from licraft.core.admission import Quota, QuotaKind, count_others, iter_quotas, list_free_terms
 from licraft.core.commands import TakeRight
-from licraft.core.license_terms import choose_terms, count_choosable_seats
+from licraft.core.license_terms import TermsDemand, choose_terms, count_choosable_seats
 from licraft.core.quota import QuotaState
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
@@ -103,7 +103,8 @@ class QuotaChecker:
             if quota.is_short:
                 # The blocker is the same as below, or each grant would move the whole wait list.
                 blocker = name, quota.needed, may_pass
-                return QuotaCheckResult((name,), blocker, _wait_reason(quota), quota.kind in _CAPS)
+                names = (name,) if _can_ever_fit(quota, demand) else ()
+                return QuotaCheckResult(names, blocker, _wait_reason(quota), quota.kind in _CAPS)
         for name, quota in quotas.items():
             if not self._quota_waiters.has_waiters(name):
                 continue
@@ -164,7 +165,7 @@ class QuotaChecker:
         """Return a part's quotas. Their need includes what the earlier parts are about to claim."""
         state, build_claim = self._replicated.state, self._claimer.build_claim
         if units := plan.takeover.group_units:  # No replaced claim frees them.
-            request = structs.replace(request, count=max(0, request.count - units))
+            request = structs.replace(request, count=request.count - units)
         quotas = list(iter_quotas(state, build_claim(request, demand, old_ids)))
         for part, its_plan in plan.earlier:
             its_demand, its_ids = (
@@ -255,9 +256,19 @@ class QuotaChecker:
 def _largest_waiter(quota: Quota, demand: QuotaDemand) -> int:
     """Return the size of the largest earlier request that later ones must leave room for."""
     if quota.kind is QuotaKind.TERMS and (terms := demand.terms) is not None:
-        sold = [each for each in terms.provable or terms.licensed if each[0] in terms.eligible]
-        return count_choosable_seats(sold, proved=bool(terms.provable))
+        return sum(seats for _, seats in _list_eligible_seats(terms))
     return quota.most if quota.kind is QuotaKind.PROOFS else quota.room
+
+
+def _can_ever_fit(quota: Quota, demand: QuotaDemand) -> bool:
+    """Return False if a request needs a proof for more seats than its codes can be combined to."""
+    if quota.kind is QuotaKind.TERMS and (terms := demand.terms) is not None and terms.provable:
+        return quota.needed <= count_choosable_seats(_list_eligible_seats(terms), proved=True)
+    return True
+
+
+def _list_eligible_seats(terms: TermsDemand) -> list[tuple[str, int]]:
+    return [each for each in terms.provable or terms.licensed if each[0] in terms.eligible]
 
 
 def _name_quota(feature: str, demand: QuotaDemand, quota: Quota) -> str:

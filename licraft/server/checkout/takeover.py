@@ -140,7 +140,8 @@ class TakeoverPlanner:
             return False
         if need.demand is None:
             return True
-        count = max(0, request.count + need.scope.unclaimed - takeover.group_units)
+        # It may be negative, which makes up for a quota that is already exceeded.
+        count = request.count + need.scope.unclaimed - takeover.group_units
         claim = self._claimer.build_claim(
             structs.replace(request, count=count), need.demand, takeover.claim_ids
         )

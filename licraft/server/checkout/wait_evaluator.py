@@ -180,7 +180,9 @@ class WaitEvaluator:
                 server.name for server in self._context.state.servers.values() if server.is_active
             ]
             offers += [SeatOffer(server, group, 0) for group in plan.groups for server in servers]
-        return tuple(offer for offer in offers if offer not in attempt.tried_offers)
+        # Reaching a limit, as by the request's own claim, is no reason to try a seat again.
+        tried = attempt.tried_offers
+        return tuple(o for o in offers if tried.isdisjoint((o, o._replace(is_at_limit=False))))
 
     # -- quotas and seats -------------------------------------------------------------------
 
