@@ -319,13 +319,13 @@ def _check_reuse(state, request, route):
     claim, codes = route.claim, state.seat_codes(route.claim.counted)
     for old in route.replaces:
         is_smaller = old.claim.feature == claim.feature and claim.count <= old.claim.count
-        is_sure = old.lingers or (is_smaller and claim.units <= old.claim.units)
+        is_sure = old.lingers or (is_smaller and claim.units <= old.claim.units and not old.request.job)
         yield from obstacle_if(
             "reuse", claim.feature, False, not is_sure or has_unknown_sharers(old)
         )
     if seat := route.joins:
         is_sure = (
-            not (seat.is_outdated or seat.may_have_moved or seat.timeout)
+            not (seat.is_outdated or seat.may_have_moved or seat.timeout or seat.request.job)
             and not any(holder.doom for holder in seat.holders)
             and all(code.share and claim.is_covered_by(code) for code in seat.codes)
             and all(_may_share(code, request, seat) for code in codes if code.share)
@@ -515,9 +515,9 @@ def _check_reservations(state, after, route):
         return obstacle_if("reservation", claim.feature, False, is_tight)
 
     # A seat fills only one reservation, even if its holders have several.
-    with_lent = state.rules("reserve", counted, *(c.feature for c in state.codes if c.paid_with == counted))
+    all_rules = list_reserve_rules(state, counted)
     overlap = any(
-        sum(any(map(rule.matches, holding.clients)) for rule in with_lent) > 1
+        sum(any(map(rule.matches, holding.clients)) for rule in all_rules) > 1
         for holding in after.holdings_of(counted)
     )
     left, kept_least, kept_most, may_use_own = state.capacity(counted), 0, 0, False
@@ -538,11 +538,17 @@ def _check_reservations(state, after, route):
     return obstacle_if("reservation", claim.feature, certain, free < kept_most)
 
 
+def list_reserve_rules(state, counted):
+    """Return the rules for a feature and its products, even those that keep no seats now."""
+    features = {counted} | {code.feature for code in state.codes if code.paid_with == counted}
+    return [rule for rule in state.policy if rule.kind == "reserve" and rule.feature in features]
+
+
 def list_reservations(state, counted):
     """Return the rules that may reserve seats of a feature, each with the most that it reserves."""
     found = []
-    for rule in state.policy:
-        if rule.kind == "reserve" and not rule.lend and rule.applies_at(state.hour):
+    for rule in list_reserve_rules(state, counted):
+        if not rule.lend and rule.applies_at(state.hour):
             prices = [code for code in state.prices(rule.feature) if code.paid_with == counted]
             if rule.feature == counted:
                 found.append((rule, rule.seats))

@@ -5,6 +5,7 @@ that explains them, as a linearizability checker does. It keeps every state that
 end in, and raises `Disagreement` when there is none.
 """
 
+from itertools import product, takewhile
 from math import inf
 
 from consistency import admission, responses, sold
@@ -25,12 +26,18 @@ class Model:
     def step(self, operation, result, events, start_s, end_s):
         """Apply an operation with its immediate `result`, and then the `events` in any order."""
 
-        def attempt(before):
+        def attempt(before, early):
             were_blocked = responses.list_blocked(before)
-            state = apply(replace(before, now_s=start_s), operation, result, end_s)
-            return _explain(state, events, end_s, were_blocked)
+            states = [replace(before, now_s=start_s)]
+            if early:
+                states = _explain(states[0], events[:early], end_s, were_blocked, is_final=False)
+            states = keep_possible(states, lambda each: [apply(each, operation, result, end_s)])
+            return keep_possible(states, lambda s: _explain(s, events[early:], end_s, were_blocked))
 
-        self.states = keep_possible(self.states, attempt)
+        # New rules take a moment to apply, in which a timer may free seats under the old ones.
+        grants = list(takewhile(lambda each: isinstance(each, v.Granted), events))
+        splits = range(len(grants) + 1) if isinstance(operation, RULE_CHANGES) else [0]
+        self.states = keep_possible(product(self.states, splits), lambda each: attempt(*each))
 
     def accepts_either(self, request):
         """Return whether a request could now be granted or not, without any disagreement."""
@@ -39,7 +46,7 @@ class Model:
         return may_deny and any(responses.may_grant(state, request) for state in states)
 
 
-def _explain(state, events, end_s, were_blocked):
+def _explain(state, events, end_s, were_blocked, is_final=True):
     """Return the settled states that some order of the events and the due timers leads to."""
     settled, failures, seen = [], [], set()
     todo = [(state, tuple(events))]
@@ -57,6 +64,8 @@ def _explain(state, events, end_s, were_blocked):
                     todo += [
                         (after, others) for after in _accept(state, event, end_s, were_blocked)
                     ]
+                elif not is_final:
+                    settled.append(state)
                 elif not any(is_overdue for is_overdue, _ in timers):
                     _check_settled(state)
                     settled.append(state)

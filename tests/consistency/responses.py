@@ -59,8 +59,8 @@ def find_excuses(state, request, parts=None, in_queue=True):
         if rest:
             after = state if Obstacle("license", route.claim.feature) in obstacles else follow(state, request, route)
             later += find_excuses(after, request, rest, in_queue)
-        if not obstacles and not may_lack_routes:
-            return later
+        if not (obstacles or later or may_lack_routes):
+            return []
         excuses += obstacles
     return excuses + later
 
@@ -155,7 +155,7 @@ def _list_overtaken(state, after, request, route, were_blocked):
             routes = [route for part in other.parts for route in list_routes(state, other, part)]
             is_harmed = (
                 len(routes) == 1
-                and _accept_same_codes(state, its.claim, claim)
+                and _wait_in_one_line(state, its.claim, claim)
                 and {each.cause for each in excuses} <= {"seats", "queue"}
                 and is_blocked(excuses)
                 and not _may_never_fit(state, other)
@@ -164,7 +164,10 @@ def _list_overtaken(state, after, request, route, were_blocked):
             yield other.id
 
 
-def _accept_same_codes(state, one, other):
+def _wait_in_one_line(state, one, other):
+    terms = {code.terms for code in state.seat_codes(one.counted)}
+    if len(terms) > 1 and admission.list_reserve_rules(state, one.counted):
+        return False
     return len({admission.codes_with_a_place(state, claim) for claim in (one, other)}) == 1
 
 

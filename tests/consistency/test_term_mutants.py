@@ -85,7 +85,7 @@ MUTANTS = [
     ignoring("min_idle", with_option("min_idle"), 8),
     ignoring("offline", with_option("offline"), 10),
     ignoring("max_ttl", with_fields(max_ttl=None), 22),
-    ignoring("no_write_off", with_fields(no_write_off=False), 544),
+    ignoring("no_write_off", with_fields(no_write_off=False), 939),
     ignoring("uncounted", misread(count_one_seat), 103),
     ignoring("named_users", with_more("named_users"), 108),
     ignoring("reassign_after", with_fields(reassign_after=0), 1260),
