@@ -509,3 +509,21 @@ async def test_lingering_leveled_units_make_room_in_a_limit_that_they_exceed():
         await office.set_policy("limit: cad, for: everyone, each: 2")
         await office.leave(seat)
         assert is_granted(await office.ask("ann"))
+
+
+async def test_a_proof_comes_before_booked_units():
+    async with open_office() as office:
+        unbound = office.price(1, pool_key=None)
+        await office.install(office.code(1), office.code(1, feature="flow"), unbound)
+        await office.book(cad=1)
+        assert not (await office.ask("ann", "flow", booking="job", proof=True)).paid
+
+
+async def test_a_shared_seat_is_not_upgraded_to_a_code_without_the_proof():
+    async with open_office() as office:
+        shared = office.code(1, version="2", options={"share": "user"}, pool_key=None)
+        await office.install(shared, office.code(1, version="1"))
+        await office.ask("ann", version="2")
+        before = office.pool.log.index
+        assert (await office.ask("ann", proof=True)).version == "1"
+        assert office.pool.log.index - before < 10

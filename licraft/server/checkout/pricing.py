@@ -122,7 +122,8 @@ class Pricing:
             # The client would reject seats without a proof.
             has_proof = self._codes.select(asked.feature, wanted).provable is not None
             has_own = has_proof or not is_proved
-            prices = prices if is_proved or not has_proof else []
+            if has_proof and not is_proved:
+                prices, steps = [], []
         found: list[SeatRequest] = [request_own_seats(asked)] if has_own or not prices else []
         for price in prices:
             found.append(self._build_request(asked, price, may_level))

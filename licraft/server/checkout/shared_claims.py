@@ -119,7 +119,10 @@ class SharedClaims:
             return None  # Its clients could go on under the old code, which would look unused.
         version, options = self._licenses.terms_for_checkout(seat.id, feature)
         if claim is not None and claim.version and covers_version(version, wanted.version):
+            is_provable = self._codes.select(feature, wanted).provable is not None
             wanted = structs.replace(wanted, version=version)
+            if is_provable and self._codes.select(feature, wanted).provable is None:
+                return None
         groups = self._codes.select(feature, wanted).groups
         alike = tuple(group.key for group in groups if group.code.program_options == options)
         request = structs.replace(_request_for(seat, wanted.version), client=ClientInfo(user=user))
