@@ -93,7 +93,12 @@ def _routes_to(state, request, feature, count):
 
     exchanged = [each for each, _ in state.held_by(request.instead_of) if len(each.holders) == 1]
     for position, claim in enumerate(claims):
-        if claim.price and claim.units and (units := booked.get(claim.counted)) and not units.claim.price:
+        if (
+            claim.price
+            and claim.units
+            and (units := booked.get(claim.counted))
+            and not units.claim.price
+        ):
             yield (1, position), Route(replace(claim, may_level=False), booking=units)
         rank = _rank_payment(state, claim), position
         held = state.holdings_of(claim.counted)
@@ -319,7 +324,9 @@ def _check_reuse(state, request, route):
     claim, codes = route.claim, state.seat_codes(route.claim.counted)
     for old in route.replaces:
         is_smaller = old.claim.feature == claim.feature and claim.count <= old.claim.count
-        is_sure = old.lingers or (is_smaller and claim.units <= old.claim.units and not old.request.job)
+        is_sure = old.lingers or (
+            is_smaller and claim.units <= old.claim.units and not old.request.job
+        )
         yield from obstacle_if(
             "reuse", claim.feature, False, not is_sure or has_unknown_sharers(old)
         )
@@ -411,7 +418,9 @@ def _has_room(state, route, codes):
     has_overdraft = state.capacity(claim.counted) == sold.count_seats(all_codes)
 
     def is_within(holding, some):
-        if holding.is_outdated or (claim.prover and (holding.claim.prover or holding.request.proof)):
+        if holding.is_outdated or (
+            claim.prover and (holding.claim.prover or holding.request.proof)
+        ):
             return True
         if holding.is_booking or _is_counted_per_code(state, holding.request, holding.claim):
             return bool(holding.codes & some)

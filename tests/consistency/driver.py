@@ -157,7 +157,7 @@ class Driver:
         response = session.response = await self._send(session.server, request, old_token=token)
         if isinstance(response, Problem):
             session.status = "denied"
-            self.events.append(_read_problem(request.id, response))
+            self.events.append(_read_problem(request.id, response, may_resend=request.waits))
             return
         grant = wire.read_grant(request, response, self._codes)
         self.events.append(grant)
@@ -370,6 +370,8 @@ def _pick(sessions, target):
     return next((each for each in sessions if each.request.id == target), None)
 
 
-def _read_problem(id, problem):
+def _read_problem(id, problem, may_resend=False):
+    if may_resend and "has just changed" in problem.detail:
+        return v.Denied(id, "resend", "", problem.detail)
     require(problem.status < 500, f"{problem.status} {problem.code}", f"{id}: {problem.detail}")
     return v.Denied(id, problem.code, problem.cause or "", problem.detail)

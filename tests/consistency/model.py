@@ -270,7 +270,15 @@ def _remove_user(state, feature, name, is_done):
     if old.first_used_hour == inf:
         return state.swap_user(old, None)
     removal = Timer(state.now_s + TTL_S, state.now_s + 2 * TTL_S)
-    return state.swap_user(old, replace(old, removal=removal, removed_hour=state.hour, free_hour=_find_reassignment_hour(state, old)))
+    return state.swap_user(
+        old,
+        replace(
+            old,
+            removal=removal,
+            removed_hour=state.hour,
+            free_hour=_find_reassignment_hour(state, old),
+        ),
+    )
 
 
 # Timers.

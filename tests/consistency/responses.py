@@ -3,8 +3,9 @@
 from math import inf
 
 from consistency import admission, sold
-from consistency.admission import (Obstacle,
+from consistency.admission import (
     DENIAL_CODES,
+    Obstacle,
     find_obstacles,
     follow,
     is_blocked,
@@ -57,7 +58,11 @@ def find_excuses(state, request, parts=None, in_queue=True):
         if in_queue:
             obstacles += _check_queue(state, request, route)
         if rest:
-            after = state if Obstacle("license", route.claim.feature) in obstacles else follow(state, request, route)
+            after = (
+                state
+                if Obstacle("license", route.claim.feature) in obstacles
+                else follow(state, request, route)
+            )
             later += find_excuses(after, request, rest, in_queue)
         if not (obstacles or later or may_lack_routes):
             return []
@@ -66,6 +71,9 @@ def find_excuses(state, request, parts=None, in_queue=True):
 
 
 def check_denial(state, request, denial):
+    if denial.code == "resend":
+        require(request in state.outdated_requests, "told to resend without a new price", denial)
+        return
     excuses = find_excuses(state, request)
     require(excuses, f"denied with {denial.code} for no reason", denial)
     if request in state.outdated_requests:  # The price that it was waiting for may be gone.

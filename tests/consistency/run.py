@@ -79,9 +79,8 @@ class Run(logging.Handler):
             self.open_requests += self.model.accepts_either(operation)
         why = await self._ask_why(operation)
         result = await driver.perform(operation)
-        is_local = isinstance(operation, v.Request | v.Followup)
         try:
-            await self._settle(MOMENT_S if is_local else SETTLE_S)
+            await self._settle(MOMENT_S if self._is_immediate(operation) else SETTLE_S)
             try:
                 self.model.step(operation, result, driver.events, start_s, pool.now())
             except Disagreement:
@@ -97,6 +96,14 @@ class Run(logging.Handler):
             entries = pool.log.index - start_index
             allowed = len(pool.names) * (pool.now() - start_s) + 20
             require(entries <= allowed, "waiting fills the log", f"{entries} entries")
+
+    def _is_immediate(self, operation):
+        """Return whether all servers must know of an operation right after its response."""
+        if isinstance(operation, v.Followup):
+            sessions = self.driver.sessions
+            job = sessions[operation.target].request.job
+            return not job or sessions[job].status == "booked"
+        return isinstance(operation, v.Request)
 
     async def _ask_why(self, operation):
         """`why` must predict a checkout, unless a timer may fire between the two."""

@@ -6,10 +6,10 @@ from datetime import timedelta
 
 import pytest
 from support.proved_seats import CUSTOMER, DAY_S, Site
-from support.scenario_helpers import heartbeat_and_confirm
+from support.scenario_helpers import count_committed, heartbeat_and_confirm
 
 from licraft.core import state_version
-from licraft.core.commands import EndKept
+from licraft.core.commands import EndKept, TakeRight
 from licraft.core.invariants import check_invariants
 from licraft.core.pool_held_seats import HoldEndReason
 from licraft.offline.ticket import parse_ticket
@@ -526,4 +526,4 @@ async def test_a_shared_seat_is_not_upgraded_to_a_code_without_the_proof():
         await office.ask("ann", version="2")
         before = office.pool.log.index
         assert (await office.ask("ann", proof=True)).version == "1"
-        assert office.pool.log.index - before < 10
+        assert count_committed(office.pool, TakeRight, before) == 1
