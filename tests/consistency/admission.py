@@ -85,7 +85,13 @@ def _routes_to(state, request, feature, count):
             for claim in claims
             if claim.counted == booking.claim.counted
             if not claim.price
-            or (claim.is_covered_by(claim.price) and (claim.units <= booking.claim.units or (count > booking.claim.count and claim.units < inf)))
+            or (
+                claim.is_covered_by(claim.price)
+                and (
+                    claim.units <= booking.claim.units
+                    or (count > booking.claim.count and claim.units < inf)
+                )
+            )
         ]
         if steps:
             yield from (((0,), step) for step in steps)

@@ -385,7 +385,14 @@ def _accept_proof(state, holding, holder, proof):
     claim = holding.claim
     if claim.price or proof not in state.codes:
         return state
-    after = state.swap(holding, replace(holding, claim=replace(claim, proof=proof, edition=proof.edition), codes=holding.codes | {proof}))
+    after = state.swap(
+        holding,
+        replace(
+            holding,
+            claim=replace(claim, proof=proof, edition=proof.edition),
+            codes=holding.codes | {proof},
+        ),
+    )
     proved = [each for each in after.claims_in_use(claim.counted) if each.proof is proof]
     if claim.proof and claim.proof.terms != proof.terms:
         excess = sold.count_unplaced(

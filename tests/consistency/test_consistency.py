@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from itertools import combinations
 from math import inf
 from pathlib import Path
 
@@ -13,10 +14,18 @@ from support.profiles import examples
 from consistency import vocabulary as v
 from consistency import wire
 from consistency.driver import Driver, make_pool
-from consistency.generator import generate
+from consistency.exercised import find_exercised
+from consistency.generator import TRAITS, generate
 from consistency.run import Run
 from consistency.vocabulary import Code
 from licraft.errors import LicenseError
+
+PAIR_SEEDS = (
+    *(247, 2106, 2111, 2114, 2120, 2132, 2139, 2144, 2145, 2155, 2160, 2220, 2221),
+    *(2223, 2229, 2250, 2276, 2280, 2293, 2297, 2313, 2320, 2341, 2362, 2374, 2380),
+    *(2383, 2385, 2433, 2444, 2460, 2518, 2539, 2594, 2636, 2640, 2686, 2695, 2699),
+)
+"""Seeds that exercise every pair of traits. `--cover` chooses new ones."""
 
 
 # A smaller seed is not a smaller configuration. The replay line shrinks the operations instead.
@@ -25,6 +34,14 @@ from licraft.errors import LicenseError
 @given(number=st.integers(0, 2**32))
 def test_the_pool_agrees_with_the_model(shard, number):
     Run(generate(4 * number + shard)).play()
+
+
+@pytest.mark.gate
+def test_every_pair_of_traits_is_exercised():
+    missing = set(combinations(sorted(TRAITS), 2))
+    for seed in PAIR_SEEDS:
+        missing -= set(combinations(sorted(find_exercised(Run(generate(seed)).play())), 2))
+    assert not missing
 
 
 PRICE = {"paid_with": "sim", "price": 1}

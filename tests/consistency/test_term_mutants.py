@@ -1,7 +1,8 @@
 """For each term of a license code, the model notices a pool that ignores it.
 
-The mutants change what the servers read from a code, so they do not depend on where a term is
-enforced. `grace_days` has none, because only applications enforce it.
+`TERM_MUTANTS` change what the servers read from a code, so they do not depend on where a term is
+enforced. `grace_days` has none, because only applications enforce it. `RULE_MUTANTS` each break
+one of the rules that enforce the terms.
 """
 
 from dataclasses import replace
@@ -13,7 +14,12 @@ from consistency import vocabulary as v
 from consistency import wire
 from consistency.generator import generate
 from consistency.run import Run
+from licraft.core import license_terms
+from licraft.core.rules import licenses, pool_held_seats
 from licraft.licensing import codes
+from licraft.server.checkout import license_proofs
+from licraft.server.checkout.shared_claims import SharedClaims
+from licraft.server.license.code_selection import CodeSelector
 
 _parse_and_verify = codes._parse_and_verify
 
@@ -69,7 +75,7 @@ def ignoring(term, parse, seed):
     return Mutant(term, {(codes, "_parse_and_verify"): parse}, first_seed=seed)
 
 
-MUTANTS = [
+TERM_MUTANTS = [
     ignoring("count", with_more("count"), 1),
     ignoring("version", with_fields(version=None), 15),
     ignoring("edition", with_option("edition", "pro"), 8),
@@ -98,11 +104,49 @@ MUTANTS = [
 ]
 
 
+def count_only_licensed_terms(licensed, held):
+    return {key: max(0, seats - held.get(key, 0)) for key, seats in licensed}
+
+
+RULE_MUTANTS = [
+    Mutant(
+        "seats under a replaced code are not charged",
+        {(license_terms, "count_free_seats"): count_only_licensed_terms},
+        first_seed=4032,
+    ),
+    Mutant(
+        "a new code needs no recount",
+        {(licenses, "_mark_terms_for_recount"): lambda state, before: False},
+        first_seed=570,
+    ),
+    Mutant(
+        "write-offs are always allowed",
+        {(pool_held_seats, "_forbids_write_off"): lambda state, id: False},
+        first_seed=1063,
+    ),
+    Mutant(
+        "the pool's ttl applies",
+        {(license_proofs, "_limit_ttl"): lambda ttl_s, max_ttl_s: ttl_s},
+        first_seed=42,
+    ),
+    Mutant(
+        "any code decides about sharing",
+        {(SharedClaims, "_allows_sharing_rule"): lambda self, feature, options: True},
+        first_seed=570,
+    ),
+    Mutant(
+        "any code fits",
+        {(CodeSelector, "_keep_fitting_groups"): lambda self, groups, wanted: tuple(groups)},
+        first_seed=6,
+    ),
+]
+
+
 def play(seed):
     Run(generate(seed)).play()
 
 
 @pytest.mark.mutant
-@pytest.mark.parametrize("mutant", MUTANTS, ids=str)
+@pytest.mark.parametrize("mutant", TERM_MUTANTS + RULE_MUTANTS, ids=str)
 def test_a_pool_that_ignores_a_term_is_caught(mutant):
     assert_killed_by_a_seed(mutant, play, {mutant.first_seed, *range(150)})
