@@ -496,7 +496,12 @@ def _flushes_to_one_file(self: LedgerFile) -> None:
 
 
 def _served_first(
-    self: GrantManager, queue: FeatureQueue, id: str, count: int, client: ClientIdentity, details=()
+    self: GrantManager,
+    queue: FeatureQueue,
+    id: str,
+    count: int,
+    client: ClientIdentity,
+    details=None,
 ) -> LedgerCheckout | None:
     """The queue is ignored."""
     if count > self.grantable_seats(queue):
