@@ -91,7 +91,7 @@ func (l *licraft) nonceField() string {
 	}
 	var random [16]byte
 	l.place.Random.Read(random[:])
-	return `,"nonce":"3.` + base64.RawURLEncoding.EncodeToString(random[:]) + "." + l.place.Vendor + `"`
+	return `,"nonce":"4.` + base64.RawURLEncoding.EncodeToString(random[:]) + "." + l.place.Vendor + `"`
 }
 
 func (l *licraft) checkProof() error {
