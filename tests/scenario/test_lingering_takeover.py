@@ -196,3 +196,13 @@ async def test_an_offline_checkout_gets_the_proof_of_its_users_lingering_seat(at
         await office.check_in(await office.take("ann", proof=True))
         _, code = office.read_ticket(await request(office, "offline", at))
         assert code is not None
+
+
+async def test_a_leveled_lingering_seat_frees_only_the_quotas_that_count_it():
+    async with open_office() as office:
+        await office.pool.install({"units": 1}, prices=[PriceCode("cad", "units", 1, level="user")])
+        await office.set_policy(RULE, "reserve: cad, for: ann, seats: 1")
+        await office.check_in(await office.take("ann"))
+        assert not (await office.pool.server("beta").check("units", 1, "", "ann", "ws1")).granted
+        assert (await office.pool.checkout("beta", CheckoutRequest("units", client=ANN)))[0] > 400
+        assert lingering(office) == [1]

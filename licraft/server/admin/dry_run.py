@@ -277,10 +277,7 @@ class CheckoutDryRun:
             local = min(local, max(count, MAX_COUNT))
         if way.demand is not None:
             most = min(local, count - 1) if is_blocked else local
-            freed, old_ids = min(most, way.takeover.group_units), way.takeover.claim_ids
-            local = freed + self._rights.max_claimable_seats(
-                request, way.demand, most - freed, old_ids
-            )
+            local = self._rights.max_claimable_seats(request, way.demand, most, way.takeover)
         unused = self._add_seats_in_other_pools(request, way, local)
         servers = [self._grants.lendable_seats(feature), *others.values()]
         return Check(

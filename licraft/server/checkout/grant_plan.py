@@ -10,6 +10,7 @@ from enum import Enum
 
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.named_users import PlaceRequest
+from licraft.core.quota import QuotaClaim
 from licraft.policies.policy import QuotaDemand
 from licraft.server.checkout.seat_request import SeatRequest
 from licraft.server.license.code_selection import CodeFilter
@@ -47,6 +48,8 @@ class Takeover:
     seats: int = 0
     group_units: int = 0
     """Those of the seats that leveled groups hold until the checkouts have ended."""
+    group_claims: tuple[QuotaClaim, ...] = ()
+    """The claims on those units. The rest of them are what the request's own group saves."""
     is_settled: bool = False
     """Whether it covers the request with seats of this server, so that no peer need be asked."""
 

@@ -164,9 +164,10 @@ class QuotaChecker:
     ) -> list[Quota]:
         """Return a part's quotas. Their need includes what the earlier parts are about to claim."""
         state, build_claim = self._replicated.state, self._claimer.build_claim
-        if units := plan.takeover.group_units:  # No replaced claim frees them.
-            request = structs.replace(request, count=request.count - units)
-        quotas = list(iter_quotas(state, build_claim(request, demand, old_ids)))
+        if old_ids and plan.takeover.group_units:
+            quotas = self._claimer.list_quotas(request, demand, plan.takeover)
+        else:
+            quotas = list(iter_quotas(state, build_claim(request, demand, old_ids)))
         for part, its_plan in plan.earlier:
             its_demand, its_ids = (
                 self._find_demand(part, its_plan),

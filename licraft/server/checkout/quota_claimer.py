@@ -27,7 +27,13 @@ from typing import NamedTuple
 from msgspec import structs
 
 from licraft.core import admission
-from licraft.core.admission import count_booked_terms, count_others, find_shortage
+from licraft.core.admission import (
+    Quota,
+    count_booked_terms,
+    count_others,
+    find_shortage,
+    iter_quotas,
+)
 from licraft.core.claim_commands import RenameClaim
 from licraft.core.command_outcomes import CommandEffect, CommandOutcome
 from licraft.core.commands import Command, EndRights, NoteRights, TakeRight
@@ -39,11 +45,12 @@ from licraft.core.pool_held_seats import (
 )
 from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.product_version import count_too_old_versions
-from licraft.core.quota import QuotaClaim
+from licraft.core.quota import QuotaClaim, QuotaState
 from licraft.core.state import PoolState, ServerStatus
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.problems import Problem
+from licraft.server.checkout.grant_plan import Takeover
 from licraft.server.checkout.named_users import restrict_terms
 from licraft.server.checkout.policy_evaluator import PolicyEvaluator
 from licraft.server.checkout.product_quotas import (
@@ -198,11 +205,7 @@ class QuotaClaimer:
             product=demand.product,
             also_instead_of=tuple(old_ids[1:]) if state.version >= admission.SINCE else (),
         )
-        if demand.terms is None:
-            return claim
-        others = count_others(state, claim)
-        held, proved = others.terms.get(feature, {}), others.proved_terms.get(feature, {})
-        return replace(claim, terms=demand.terms.limits(held, proved))
+        return _with_terms(claim, demand, count_others(state, claim)) if demand.terms else claim
 
     def has_claim(self, id: str, count: int, demand: QuotaDemand) -> bool:
         """Return whether a committed claim or share is sufficient for the checkout `id`."""
@@ -446,18 +449,32 @@ class QuotaClaimer:
         shortage = find_shortage(self._state, claim)
         return shortage and self.denials.explain(request, demand, shortage)
 
+    def list_quotas(
+        self, request: SeatRequest, demand: QuotaDemand, takeover: Takeover
+    ) -> list[Quota]:
+        """Return the quotas that a request must fit once the checkouts in `takeover` have ended."""
+        state, claim = self._state, self.build_claim(request, demand, takeover.claim_ids)
+        if not takeover.group_units:
+            return list(iter_quotas(state, claim))
+        # Replacing a member's claim frees no units, so such members end before the commit.
+        others, count = count_others(state, claim), request.count - takeover.group_units
+        for freed in takeover.group_claims:
+            others.adjust_counters(freed, -1)
+            count += freed.count
+        claim = _with_terms(replace(claim, count=count), demand, others)
+        return list(iter_quotas(state, claim, others))
+
     def max_claimable_seats(
-        self, request: SeatRequest, demand: QuotaDemand, most: int, old_ids: Sequence[str] = ()
+        self, request: SeatRequest, demand: QuotaDemand, most: int, takeover: Takeover
     ) -> int:
         """Return the largest seat count, up to `most`, whose quota claim would succeed now."""
 
         def refused(count: int) -> bool:
-            return (
-                self.predict_denial(structs.replace(request, count=count), demand, old_ids)
-                is not None
-            )
+            quotas = self.list_quotas(structs.replace(request, count=count), demand, takeover)
+            return any(quota.is_short for quota in quotas)
 
-        return bisect_left(range(1, most + 1), True, key=refused)
+        is_licensed = request.feature in self._state.table.features
+        return bisect_left(range(1, most + 1), True, key=refused) if is_licensed else 0
 
     # -- scans --------------------------------------------------------------------------------
 
@@ -662,6 +679,12 @@ class QuotaClaimer:
         """Return whether a checkout is in the ledger, or is being acquired or handed over."""
         ledger = self._grants.ledger
         return ledger.get(id) is not None or id in ledger.departing or id in self._pinned
+
+
+def _with_terms(claim: TakeRight, demand: QuotaDemand, others: QuotaState) -> TakeRight:
+    """Return a claim with the license terms that `others` leave for it."""
+    held, proved = others.terms.get(claim.feature, {}), others.proved_terms.get(claim.feature, {})
+    return replace(claim, terms=demand.terms.limits(held, proved)) if demand.terms else claim
 
 
 def _is_command_in_flight(future: asyncio.Future[CommandOutcome] | None) -> bool:

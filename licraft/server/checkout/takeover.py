@@ -7,16 +7,16 @@ linger for other products end only if it would not fit otherwise.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from msgspec import structs
 
-from licraft.core.admission import find_shortage
 from licraft.core.client_identity import ClientIdentity
 from licraft.core.ledger import LedgerCheckout
 from licraft.core.leveling import group_charge
 from licraft.core.pool_held_seats import is_step_checkout
+from licraft.core.quota import QuotaClaim
 from licraft.policies.policy import QuotaDemand
 from licraft.server.checkout.grant_plan import (
     NO_TAKEOVER,
@@ -140,12 +140,9 @@ class TakeoverPlanner:
             return False
         if need.demand is None:
             return True
-        # It may be negative, which makes up for a quota that is already exceeded.
-        count = request.count + need.scope.unclaimed - takeover.group_units
-        claim = self._claimer.build_claim(
-            structs.replace(request, count=count), need.demand, takeover.claim_ids
-        )
-        return find_shortage(self._grants.state, claim) is None
+        whole = structs.replace(request, count=request.count + need.scope.unclaimed)
+        quotas = self._claimer.list_quotas(whole, need.demand, takeover)
+        return not any(quota.is_short for quota in quotas)
 
     def _count_unused(self, feature: str, scope: TakeoverScope) -> int:
         """Estimate the pool's unused seats that the other parts of the request leave."""
@@ -170,7 +167,18 @@ class TakeoverPlanner:
         if excess and not lingering:
             seats = 0
         ids = (*([old.id] if old else ()), *(each.id for each in lingering), *need.scope.taken_ids)
-        return Takeover(tuple(ended), ids, max(0, seats - excess), group_units)
+        claims = tuple(self._iter_group_claims(lingering, group_units))
+        return Takeover(tuple(ended), ids, max(0, seats - excess), group_units, claims)
+
+    def _iter_group_claims(
+        self, lingering: Sequence[LedgerCheckout], units: int
+    ) -> Iterator[QuotaClaim]:
+        """Yield the claims of leveled lingering seats on the `units` that their groups save."""
+        for seat in lingering:
+            claim = self._grants.state.rights.held.get(seat.id)
+            if claim is not None and claim.group and (count := min(units, claim.count)):
+                units -= count
+                yield replace(claim.shrunk_to(count), product=None)
 
     def _count_group_units(self, need: _Need, lingering: Sequence[LedgerCheckout]) -> int:
         """Return the units that leveled groups save if these of their members end."""
