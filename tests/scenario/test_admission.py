@@ -527,3 +527,13 @@ async def test_a_shared_seat_is_not_upgraded_to_a_code_without_the_proof():
         before = office.pool.log.index
         assert (await office.ask("ann", proof=True)).version == "1"
         assert count_committed(office.pool, TakeRight, before) == 1
+
+
+async def test_a_new_limit_on_offline_seats_counts_the_existing_ones():
+    async with open_office() as office:
+        await office.install(office.code(5))
+        for user in ("ann", "cy"):
+            await office.go_offline(user)
+        await office.set_policy("offline: cad, for: [ann, bob], time: 30d, together: 2")
+        assert is_granted(await office.go_offline("bob"))
+        assert "2 seats are already offline" in (await office.go_offline("bob")).detail

@@ -198,7 +198,7 @@ class OfflineCheckoutHandler:
             await self._commit_command(EndRights(self._context.name, ()))
             full = check_offline_limit(self._state, new, limits)
             if full is not None and request.id not in self._state.kept:
-                return 403, self._offline_limit_error(request.feature, full.used, rule)
+                return 403, self._offline_limit_error(new, full.used, rule, limits)
         wanted = await self._prefer_provable_seats(
             way, structs.replace(wanted, offline_s=request.seconds or 1.0)
         )
@@ -252,7 +252,7 @@ class OfflineCheckoutHandler:
             return outcome.status, outcome
         kept = self._state.kept.get(request.id)
         if outcome.code == DenialCode.LIMIT_REACHED:
-            return 403, self._offline_limit_error(request.feature, outcome.count, rule)
+            return 403, self._offline_limit_error(new, outcome.count, rule, limits)
         if outcome.code == DenialCode.NOT_LICENSED:
             return 403, _no_place_error(new)
         if kept is None:
@@ -265,7 +265,11 @@ class OfflineCheckoutHandler:
             return self._respond_to_retry(kept, request)
         return 201, self._issue_offline_ticket(request.id, kept, request.machine)
 
-    def _offline_limit_error(self, feature: str, used: int, rule: PolicyRule | None) -> Problem:
+    def _offline_limit_error(
+        self, new: PoolHeldSeats, used: int, rule: PolicyRule | None, limits: HoldLimits
+    ) -> Problem:
+        feature = new.requested_feature
+        used += self._count_under_earlier_rules(new, rule, limits.counts_product)
         detail = (
             f"{feature}: {used} seats are already offline, and this request would exceed the "
             f"limit set by {self._describe_policy_rule(rule)}"
@@ -564,7 +568,28 @@ class OfflineCheckoutHandler:
             units = paid.price.units_for(1)
             total = min(paid.price.cap or MAX_SEATS, total // units if units else MAX_SEATS)
         most = min(rule.seats, max(0, total - rule.kept)) if rule.kept else rule.seats
-        return HoldLimits(most, counts_product, policy)
+        most -= self._count_under_earlier_rules(kept, rule, counts_product)
+        return HoldLimits(max(0, most), counts_product, policy)
+
+    def _count_under_earlier_rules(
+        self, kept: PoolHeldSeats, rule: PolicyRule | None, counts_product: bool
+    ) -> int:
+        """Count the offline seats that a rule covers, but that are not in the group of `kept`.
+
+        A seat stays in the group of the rule under which it was taken.
+        """
+        total, name = 0, kept.requested_feature if counts_product else kept.feature
+        for other in self._state.kept.values():
+            if (
+                other.group != kept.group
+                and name == (other.requested_feature if counts_product else other.feature)
+                and other.purpose is HoldPurpose.OFFLINE
+                and not other.written_off
+                and other.until_s > kept.until_s
+                and self._rules.find_rule("offline", name, ClientInfo(*other.client)) is rule
+            ):
+                total += other.requested_count if counts_product else other.count
+        return total
 
     def _add_license_limits(
         self,
