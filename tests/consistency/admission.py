@@ -109,7 +109,7 @@ def _routes_to(state, request, feature, count):
         rank = _rank_payment(state, claim), position
         held = state.holdings_of(claim.counted)
         for seat in held:
-            if _may_join(state, request, claim, seat):
+            if may_join(state, request, claim, seat):
                 yield (*rank, 0), Route(claim, joins=seat)
         spare = [h for h in held if _lingers_for(h, claim.client) or (h in exchanged and not h.job)]
         for size in range(1, len(spare) + 1):
@@ -139,7 +139,7 @@ def _rank_payment(state, claim):
     return 0 if sold.charge([*group, claim]) == sold.charge(group) else 3
 
 
-def _may_join(state, request, claim, seat):
+def may_join(state, request, claim, seat):
     """A new program is judged by the current license, against every program on the seat."""
     if claim.price or seat.claim.price or seat.job or seat.lingers:
         return False

@@ -191,7 +191,7 @@ class Driver:
                 tokens = [each.token for each in session.checkouts]
                 return await self._call(server.checkin(CheckinRequest(tokens)))
             case v.Abandon():
-                session.status = "ended"
+                session.status = "dead"
             case v.GoIdle():
                 session.is_idle = True
             case v.Retry() | v.LateRetry():
@@ -352,6 +352,10 @@ class Driver:
             session.checkouts.remove(checkout)
             session.status = "running" if session.checkouts else "ended"
             return
+        if result.id != checkout.id:
+            seats = {c.id: s.request.id for s in self.sessions.values() for c in s.checkouts if s.status in ("running", "dead")}
+            if result.id in seats:
+                self.events.append(v.Merged(request.id, checkout.feature, seats[result.id]))
         checkout.id, checkout.token = result.id, result.token or checkout.token
         checkout.server = result.server or name
         if nonce:
@@ -359,7 +363,10 @@ class Driver:
             index = result.license_code
             new = None if index is None else self._codes[response.proof.codes[index]]
             if (new := wire.read_proof(request, new)) is not session.proofs[checkout.feature]:
-                self.events.append(v.Reproved(request.id, checkout.feature, new))
+                # A single heartbeat may come without a code.
+                gap = v.Reproved(request.id, checkout.feature, None)
+                self.events[:] = [each for each in self.events if each != gap]
+                self.events.append(replace(gap, proof=new))
                 session.proofs[checkout.feature] = new
             require(not new or result.ttl <= new.max_ttl_s, "ttl above max_ttl", result)
 

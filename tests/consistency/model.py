@@ -256,7 +256,9 @@ def _add_user(state, feature, name, is_done):
     )
     if is_done:
         require(old or len(users) < places, "named too many users", name)
-        return state.swap_user(old, replace(old, removal=None) if old else NamedUser(feature, name))
+        if old and old.removal:
+            return state.swap_user(old, None).swap_user(None, replace(old, removal=None))
+        return state.swap_user(old, old or NamedUser(feature, name))
     taken = sum(len(each.kinds) or 1 for each in users)
     require(not places or (not old and taken >= places), "refused to name a user", name)
     return state
@@ -338,12 +340,27 @@ def _accept(state, event, end_s, were_blocked):
     holding, holder = held[0]
     if isinstance(event, v.Reproved):
         return [_accept_proof(state, holding, holder, event.proof)]
+    if isinstance(event, v.Merged):
+        return [_merge_seats(state, holding, holder, event.into, end_s)]
     reasons = [code for code, _ in _list_losses(state, holding, holder)]
     require(event.code in reasons, f"lost its seat with {event.code}", holding)
     if event.code == "not_licensed":  # The seat is not renewed, and times out.
         timeout = Timer(state.now_s, end_s + TTL_S + SLACK_S)
         return [_update_holders(state, holding, [holder], timeout=timeout)]
     return [_leave(state, holding, holder, end_s)]
+
+
+def _merge_seats(state, old, holder, into, end_s):
+    """A group with two seats moves to one of them, and the other times out (licenses.rst)."""
+    feature = old.claim.feature
+    seat = next((each for each, _ in state.held_by(into) if each.claim.feature == feature), old)
+    if seat is old:
+        return state
+    require(admission.may_join(state, holder.request, old.claim, seat), "merged wrongly", old)
+    rest = tuple(each for each in old.holders if each is not holder)
+    timeout = None if rest else Timer(state.now_s, end_s + TTL_S + SLACK_S)
+    state = state.swap(old, replace(old, holders=rest, timeout=timeout, may_have_moved=True))
+    return state.swap(seat, replace(seat, holders=(*seat.holders, holder)))
 
 
 def _finish_exchange(state, request, end_s, may_linger):

@@ -343,13 +343,22 @@ class Lost(Terse):
     code: str
 
 
-@entity
+@value
 class Reproved(Terse):
     """A heartbeat has brought another license code than before, or none."""
 
     id: str
     feature: str
     proof: Code | None
+
+
+@entity
+class Merged(Terse):
+    """A heartbeat has moved a program to the seat of the request `into`."""
+
+    id: str
+    feature: str
+    into: str
 
 
 class Disagreement(AssertionError):
