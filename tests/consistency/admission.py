@@ -44,7 +44,7 @@ class Route(Terse):
     booking: Holding | None = None
 
 
-def obstacle_if(cause, feature, certain, possible=False):
+def obstacle_if(cause, feature, certain=False, possible=False):
     return [Obstacle(cause, feature, bool(certain))] if certain or possible else []
 
 
@@ -242,7 +242,7 @@ def find_obstacles(state, request, route):
     )
     found = obstacle_if("license", route.claim.feature, not is_licensed, is_unproved)
     for cause in ("terms", "named_users"):
-        found += obstacle_if(cause, route.claim.feature, False, is_unproved)
+        found += obstacle_if(cause, route.claim.feature, possible=is_unproved)
     found += _check_access(state, request, route)
     found += _check_named_users(state, route.claim)
     after = follow(state, request, route)
@@ -334,7 +334,7 @@ def _check_reuse(state, request, route):
             is_smaller and claim.units <= old.claim.units and not old.request.job
         )
         yield from obstacle_if(
-            "reuse", claim.feature, False, not is_sure or has_unknown_sharers(old)
+            "reuse", claim.feature, possible=not is_sure or has_unknown_sharers(old)
         )
     if seat := route.joins:
         is_sure = (
@@ -401,7 +401,7 @@ def _check_terms(state, after, route):
     elif state.count_places(counted):
         choices = [{c for c in usable if c.options == one.options} for one in usable]
     has_room = any(len(some) == len(codes) or _has_room(state, route, some) for some in choices)
-    return obstacle_if("terms", claim.feature, False, not has_room)
+    return obstacle_if("terms", claim.feature, possible=not has_room)
 
 
 def _claims_on_codes(state, counted):
@@ -471,7 +471,7 @@ def _check_cap(after, route):
     )
     return [
         *obstacle_if("cap", claim.feature, certain, possible),
-        *obstacle_if("reservation", claim.feature, False, is_reserved),
+        *obstacle_if("reservation", claim.feature, possible=is_reserved),
     ]
 
 
@@ -527,7 +527,7 @@ def _check_reservations(state, after, route):
     if any(rule.version or rule.feature != counted for rule in rules):
         # What these keep free depends on the codes and prices that the pool has chosen.
         is_tight = free < sum(units for _, units in reservations) or any(r.version for r in rules)
-        return obstacle_if("reservation", claim.feature, False, is_tight)
+        return obstacle_if("reservation", claim.feature, possible=is_tight)
 
     # A seat fills only one reservation, even if its holders have several.
     all_rules = list_reserve_rules(state, counted)
@@ -577,7 +577,7 @@ def check_offline_rules(state, claim, hours):
     codes = [*sold.usable_codes(state.codes, replace(claim, offline_hours=0))]
     codes += [claim.price] * bool(claim.price)
     yield from obstacle_if(
-        "offline", claim.feature, False, any(c.offline_hours < hours for c in codes)
+        "offline", claim.feature, possible=any(c.offline_hours < hours for c in codes)
     )
     offline = [each for each in state.holdings if isinstance(each.request, TakeOffline)]
     for feature in {claim.feature, claim.counted}:
@@ -609,4 +609,4 @@ def check_standing(state, holding):
     best = min(found, key=lambda each: (is_blocked(each), len(each)), default=None)
     if best is None:
         return [Obstacle("license", claim.feature)]
-    return best + obstacle_if("license", claim.feature, False, holding.is_outdated)
+    return best + obstacle_if("license", claim.feature, possible=holding.is_outdated)

@@ -353,7 +353,12 @@ class Driver:
             session.status = "running" if session.checkouts else "ended"
             return
         if result.id != checkout.id:
-            seats = {c.id: s.request.id for s in self.sessions.values() for c in s.checkouts if s.status in ("running", "dead")}
+            seats = {
+                c.id: s.request.id
+                for s in self.sessions.values()
+                for c in s.checkouts
+                if s.status in ("running", "dead")
+            }
             if result.id in seats:
                 self.events.append(v.Merged(request.id, checkout.feature, seats[result.id]))
         checkout.id, checkout.token = result.id, result.token or checkout.token

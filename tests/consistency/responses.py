@@ -130,8 +130,8 @@ def _check_queue(state, request, route):
             competes = not causes & NOT_COMPETING
         competes |= "cap" in causes and its.claim.feature == claim.feature
         shares_limit = any(rule.matches(other.client) for rule in limits)
-        yield from obstacle_if("queue", claim.feature, False, competes or shares_limit)
-        yield from obstacle_if("limit", claim.feature, False, shares_limit)
+        yield from obstacle_if("queue", claim.feature, possible=competes or shares_limit)
+        yield from obstacle_if("limit", claim.feature, possible=shares_limit)
 
 
 def list_blocked(state):
