@@ -54,6 +54,11 @@ def is_blocked(obstacles):
 
 # Routes.
 
+PAID_ALREADY, BOOKED_UNITS, OWN_SEATS, PAID_IN_PART, FULL_PRICE = range(5)
+"""The order in which the ways to pay are tried."""
+SHARED_SEAT, SAME_PRODUCT, FREE_SEATS, OTHER_PRODUCT = range(4)
+"""The order of the sources of seats. Those of a product are lingering or given in exchange."""
+
 
 def list_routes(state, request, part):
     """Return the routes for a part of a request. Each has a rank; the lowest is preferred."""
@@ -65,6 +70,22 @@ def list_routes(state, request, part):
 
 
 def _routes_to(state, request, feature, count):
+    claims = _list_claims(state, request, feature, count)
+    booked = {each.claim.feature: each for each, _ in state.held_by(request.job)}
+    if steps := [claim for claim in claims if _is_step_of(booked.get(feature), claim)]:
+        for claim in steps:
+            yield (PAID_ALREADY,), Route(replace(claim, may_level=False), booking=booked[feature])
+        return
+    for position, claim in enumerate(claims):
+        units = booked.get(claim.counted)
+        if claim.price and claim.units and units and not units.claim.price:
+            yield (BOOKED_UNITS, position), Route(replace(claim, may_level=False), booking=units)
+        for source, route in _list_sources(state, request, claim):
+            yield (_rank_payment(state, claim), position, source), route
+
+
+def _list_claims(state, request, feature, count):
+    """Return a claim on the feature's own seats, and one at each of its prices."""
     own = Claim(feature, count, request.client, request.version, request.edition, request.proof)
     own = replace(
         own,
@@ -74,49 +95,34 @@ def _routes_to(state, request, feature, count):
     claims = [_at_price(state, own, price) for price in state.prices(feature)]
     if state.seat_codes(feature) or not claims:
         claims.insert(0, own)
-    if not any(_is_licensed(state, claim) for claim in claims):
-        # The pool may answer without a proof, which the application will then reject.
-        claims = [replace(claim, prover="") for claim in claims]
+    if any(_is_licensed(state, claim) for claim in claims):
+        return claims
+    # The pool may answer without a proof, which the application will then reject.
+    return [replace(claim, prover="") for claim in claims]
 
-    booked = {each.claim.feature: each for each, _ in state.held_by(request.job)}
-    if booking := booked.get(feature):
-        steps = [
-            Route(replace(claim, may_level=False), booking=booking)
-            for claim in claims
-            if claim.counted == booking.claim.counted
-            if not claim.price
-            or (
-                claim.is_covered_by(claim.price)
-                and (
-                    claim.units <= booking.claim.units
-                    or (count > booking.claim.count and claim.units < inf)
-                )
-            )
-        ]
-        if steps:
-            yield from (((0,), step) for step in steps)
-            return
 
+def _is_step_of(booking, claim):
+    """A product that costs more than its whole booking is an ordinary checkout (bookings.rst)."""
+    if not booking or claim.counted != booking.claim.counted:
+        return False
+    is_affordable = claim.units <= booking.claim.units
+    is_too_large = claim.count > booking.claim.count and claim.units < inf
+    return not claim.price or (claim.is_covered_by(claim.price) and (is_affordable or is_too_large))
+
+
+def _list_sources(state, request, claim):
+    """Yield where the seats for a claim can come from, each with its route."""
+    held = state.holdings_of(claim.counted)
+    for seat in held:
+        if may_join(state, request, claim, seat):
+            yield SHARED_SEAT, Route(claim, joins=seat)
     exchanged = [each for each, _ in state.held_by(request.instead_of) if len(each.holders) == 1]
-    for position, claim in enumerate(claims):
-        if (
-            claim.price
-            and claim.units
-            and (units := booked.get(claim.counted))
-            and not units.claim.price
-        ):
-            yield (1, position), Route(replace(claim, may_level=False), booking=units)
-        rank = _rank_payment(state, claim), position
-        held = state.holdings_of(claim.counted)
-        for seat in held:
-            if may_join(state, request, claim, seat):
-                yield (*rank, 0), Route(claim, joins=seat)
-        spare = [h for h in held if _lingers_for(h, claim.client) or (h in exchanged and not h.job)]
-        for size in range(1, len(spare) + 1):
-            for old in combinations(spare, size):
-                is_alike = all(_is_same_product(each.claim, claim) for each in old)
-                yield (*rank, 1 if is_alike else 3), Route(claim, replaces=old)
-        yield (*rank, 2), Route(claim)
+    spare = [h for h in held if _lingers_for(h, claim.client) or (h in exchanged and not h.job)]
+    for size in range(1, len(spare) + 1):
+        for old in combinations(spare, size):
+            is_alike = all(_is_same_product(each.claim, claim) for each in old)
+            yield SAME_PRODUCT if is_alike else OTHER_PRODUCT, Route(claim, replaces=old)
+    yield FREE_SEATS, Route(claim)
 
 
 def _is_same_product(one, other):
@@ -131,12 +137,12 @@ def _at_price(state, claim, price):
 def _rank_payment(state, claim):
     """What costs the user least comes first (tokens.rst, "Alternatives")."""
     if not claim.price:
-        return 2
+        return OWN_SEATS
     claims = state.claims_in_use(claim.counted)
     group = [each for each in claims if claim.level_group and each.level_group == claim.level_group]
     if not (group and claim.units and sold.charge(group)):
-        return 4
-    return 0 if sold.charge([*group, claim]) == sold.charge(group) else 3
+        return FULL_PRICE
+    return PAID_ALREADY if sold.charge([*group, claim]) == sold.charge(group) else PAID_IN_PART
 
 
 def may_join(state, request, claim, seat):

@@ -137,6 +137,7 @@ def apply(state, operation, result, end_s):
             state = _unsettle_linger(replace(state, policy=operation.rules))
         case v.SetClockForward():
             state = _note_new_codes(state, replace(state, hour=state.hour + operation.hours))
+            state = _unsettle_linger(state, is_later=True)
         case v.Outage():
             state = _note_outage(state, operation, end_s)
     return state
@@ -199,10 +200,10 @@ def _note_new_codes(before, state):
     return _unsettle_linger(state) if changed else state
 
 
-def _unsettle_linger(state):
-    """A new license or policy can end the lingering of a seat."""
+def _unsettle_linger(state, is_later=False):
+    """A new license or policy, or a later time of day, can end the lingering of a seat."""
     for old in state.holdings:
-        if old.lingers and not all(_list_linger_times(state, old, old.claim)):
+        if old.lingers and (is_later or not all(_list_linger_times(state, old, old.claim))):
             state = state.swap(old, replace(old, timeout=Timer(0, old.timeout.latest_s)))
     return state
 
