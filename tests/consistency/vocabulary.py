@@ -76,15 +76,9 @@ class Code(Terse):
 
     @property
     def options(self):
+        """The options that make seats differ. An overdraft only adds more of the same."""
         sharing = self.share, self.share_limit
-        return (
-            self.edition,
-            sharing,
-            self.linger_s,
-            self.min_idle_s,
-            self.offline_hours,
-            self.overdraft,
-        )
+        return self.edition, sharing, self.linger_s, self.min_idle_s, self.offline_hours
 
     @property
     def limits(self):
