@@ -95,9 +95,9 @@ class Network:
             assert task is not None
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-            dialer = await asyncio.to_thread(dialer_of, writer.get_extra_info("peername")[1])
-            if dialer is not None:
-                with contextlib.suppress(OSError, asyncio.CancelledError):
+            with contextlib.suppress(OSError, asyncio.CancelledError):
+                dialer = await asyncio.to_thread(dialer_of, writer.get_extra_info("peername")[1])
+                if dialer is not None:
                     await self._relay_connection(dialer, target, port, reader, writer)
             writer.transport.abort()
 
