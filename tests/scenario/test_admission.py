@@ -537,3 +537,25 @@ async def test_a_new_limit_on_offline_seats_counts_the_existing_ones():
         await office.set_policy("offline: cad, for: [ann, bob], time: 30d, together: 2")
         assert is_granted(await office.go_offline("bob"))
         assert "2 seats are already offline" in (await office.go_offline("bob")).detail
+
+
+async def ask_for_cad_and_flow_with_proofs(office, **more):
+    nonce, client = f"3.1.{office.pool.key.public.fingerprint}", ClientInfo("run", "ann", "ws1")
+    request = CheckoutsRequest({"cad": 1, "flow": 1}, id="r", client=client, nonce=nonce, **more)
+    return (await office.pool.checkout_all("alpha", request))[1]
+
+
+async def test_the_parts_of_a_request_are_proved_with_different_codes():
+    async with open_office() as office:
+        await office.install(office.code(1), office.code(1, max_ttl=30), office.price(1))
+        assert is_granted(await ask_for_cad_and_flow_with_proofs(office))
+
+
+async def test_a_step_and_another_part_wait_quietly_for_a_second_proved_seat():
+    async with open_office() as office:
+        await office.install(office.code(1), office.code(5, CUSTOMER), office.price(1))
+        await office.book(flow=1)
+        before = office.pool.log.index
+        denial = await ask_for_cad_and_flow_with_proofs(office, booking="job", wait=5.0)
+        assert denial.code == "no_seats"
+        assert count_committed(office.pool, TakeRight, before) <= 2

@@ -11,6 +11,7 @@ in queue order, so that later, smaller requests do not overtake a large one.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Hashable, Sequence
 from dataclasses import dataclass
 
@@ -59,6 +60,8 @@ _COMMON_TO_PARTS = (
     QuotaKind.PROOFS,
 )
 """The kinds of quotas in which the parts of a request simply add up."""
+_NOT_BOOKED = (QuotaKind.VERSION, QuotaKind.PROOFS)
+"""Those of them in which a booking holds nothing for its steps."""
 
 
 class QuotaChecker:
@@ -168,33 +171,46 @@ class QuotaChecker:
             quotas = self._claimer.list_quotas(request, demand, plan.takeover)
         else:
             quotas = list(iter_quotas(state, build_claim(request, demand, old_ids)))
-        for part, its_plan in plan.earlier:
-            its_demand, its_ids = (
-                self._find_demand(part, its_plan),
-                self._list_replaced_ids(part, its_plan),
-            )
-            has_step = GrantKind.BOOKED in (plan.kind, its_plan.kind)
-            # Booked seats are counted already, and only steps of the same entry compete for them.
-            if its_demand and not (has_step and its_ids != self._list_replaced_ids(request, plan)):
-                quotas = self._add_claim(quotas, demand, build_claim(part, its_demand, its_ids))
-        return quotas
+        if not plan.earlier:
+            return quotas
+        taken, terms = self._count_earlier_parts(request, plan)
+        if terms and demand.terms is not None:
+            # Each part has a proof of its own, so the parts need not combine their codes.
+            claim = build_claim(request, demand, old_ids)
+            free, is_proved = self._list_free_terms(claim, Counter()), claim.proofs is not None
+            left = count_choosable_seats(self._list_free_terms(claim, terms), proved=is_proved)
+            taken[QuotaKind.TERMS, ""] = count_choosable_seats(free, proved=is_proved) - left
+        return [each._replace(needed=each.needed + taken[each.kind, each.key]) for each in quotas]
 
-    def _add_claim(self, quotas: list[Quota], demand: QuotaDemand, claim: TakeRight) -> list[Quota]:
-        """Return the quotas of `demand`, with the seats that another claim takes of each."""
+    def _count_earlier_parts(
+        self, request: SeatRequest, plan: GrantPlan
+    ) -> tuple[Counter[tuple[QuotaKind, str]], Counter[str]]:
+        """Return the seats that the earlier parts take of each quota, and under which terms."""
+        taken: Counter[tuple[QuotaKind, str]] = Counter()
+        terms: Counter[str] = Counter()
+        for part, its_plan in plan.earlier:
+            if (demand := self._find_demand(part, its_plan)) is None:
+                continue
+            ids = self._list_replaced_ids(part, its_plan)
+            claim = self._claimer.build_claim(part, demand, ids)
+            # Booked seats are counted already, and only steps of the same entry compete for them.
+            has_step = GrantKind.BOOKED in (plan.kind, its_plan.kind)
+            is_apart = has_step and ids != self._list_replaced_ids(request, plan)
+            its = {(QuotaKind.LIMIT, key): claim.count for key in claim.keys if not is_apart}
+            for quota in iter_quotas(self._replicated.state, claim):
+                if quota.kind in (_NOT_BOOKED if is_apart else _COMMON_TO_PARTS):
+                    its[quota.kind, quota.key] = quota.needed
+            taken.update(its)
+            if claim.terms is not None and not is_apart:
+                free = self._list_free_terms(claim, terms)
+                terms.update(dict(choose_terms(free, claim.count, proved=claim.proofs is not None)))
+        return taken, terms
+
+    def _list_free_terms(self, claim: TakeRight, taken: Counter[str]) -> list[tuple[str, int]]:
         state = self._replicated.state
-        taken = {(QuotaKind.LIMIT, key): claim.count for key in claim.keys}
-        for quota in iter_quotas(state, claim):
-            if quota.kind in _COMMON_TO_PARTS:
-                taken[quota.kind, quota.key] = quota.needed
-        if demand.terms is not None and claim.terms is not None:
-            seats = state.table.features[claim.feature]
-            free = list_free_terms(state, count_others(state, claim), seats, claim)
-            chosen = choose_terms(free, claim.count, proved=claim.proofs is not None)
-            taken[QuotaKind.TERMS, ""] = sum(n for key, n in chosen if key in demand.terms.eligible)
-        return [
-            each._replace(needed=each.needed + taken.get((each.kind, each.key), 0))
-            for each in quotas
-        ]
+        seats = state.table.features[claim.feature]
+        free = list_free_terms(state, count_others(state, claim), seats, claim)
+        return [(key, max(0, count - taken[key])) for key, count in free]
 
     def _name_quotas(
         self, request: SeatRequest, plan: GrantPlan, demand: QuotaDemand, old_ids: Sequence[str]
