@@ -718,7 +718,7 @@ class OfferSeats(Command):
     seen: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True, unsafe_hash=True)
 class TakeRight(Command):
     """Count a checkout against pool-wide seat limits and reservations (a quota claim).
 
@@ -726,7 +726,8 @@ class TakeRight(Command):
     those without a reservation, and `newer` has the reservations on seats of a version that is new
     enough. `core.admission` decides whether the checkout fits.
 
-    The class cannot be renamed, because the Raft log stores its name.
+    The class cannot be renamed, because the Raft log stores its name. Treat it as immutable: it is
+    not frozen only because that would slow down every limited checkout.
     """
 
     SINCE: ClassVar[int] = 2

@@ -128,7 +128,7 @@ class NamedUserList:
 def add_named_users(lists: dict[str, NamedUserList], more: dict[str, NamedUserList]) -> None:
     """Add the users from one part of a backup to the lists from the earlier parts."""
     for feature, names in more.items():
-        # Classes are assigned anew when the license is installed.
+        # Classes are assigned again when the license is installed.
         users = {name: replace(user, classes=()) for name, user in names.users.items()}
         lists.setdefault(feature, NamedUserList()).users |= users
 

@@ -1,6 +1,6 @@
 """The steps by which the booking rules move claims between a booking and its job steps.
 
-The booking's claim goes on counting a step's seats toward the policy's limits and the booked
+The booking's claim still counts a step's seats toward the policy's limits and the booked
 product's cap. The step's own claim has the rest: what the program really runs.
 """
 
