@@ -559,3 +559,12 @@ async def test_a_step_and_another_part_wait_quietly_for_a_second_proved_seat():
         denial = await ask_for_cad_and_flow_with_proofs(office, booking="job", wait=5.0)
         assert denial.code == "no_seats"
         assert count_committed(office.pool, TakeRight, before) <= 2
+
+
+async def test_a_step_does_not_have_the_version_of_a_booked_code_that_is_gone():
+    async with open_office() as office:
+        newer = office.code(2, version="2", options=PRO)
+        await office.install(newer, office.code(2, version="1"))
+        await office.book(cad=2)
+        await office.install(newer)
+        assert (await office.ask("ann", version="2", booking="job")).version == "2"

@@ -207,7 +207,8 @@ class LicensedTerms:
         versions, claim = self.by_version.get(feature), state.rights.held.get(id)
         if versions is None:
             return None, {}
-        if is_step_checkout(id) and not (claim and (claim.terms or claim.version)):
+        has_own = claim and (claim.terms or claim.version)
+        if feature in self.different_options and is_step_checkout(id) and not has_own:
             claim = state.rights.held.get(state.find_lending_entry(id), claim)
         if claim is not None and claim.terms:
             options = [self.options_under(feature, key).items() for key, _ in claim.terms]
