@@ -11,7 +11,7 @@ from math import inf
 from consistency import sold
 from consistency.sold import Claim
 from consistency.state import Holder, Holding, NamedUser
-from consistency.vocabulary import Checkout, TakeOffline, Terse, replace, value
+from consistency.vocabulary import Book, Checkout, TakeOffline, Terse, replace, value
 
 DENIAL_CODES = {
     "license": {"not_licensed"},
@@ -184,12 +184,8 @@ def follow(state, request, route, seats=None):
     claim = route.claim
     holder = Holder(request, state.hour, state.first_rule("max_time", claim))
     codes = sold.usable_codes(state.codes, claim)
-    if (
-        seats
-        and not claim.price
-        and claim.count == 1
-        and _is_counted_per_code(state, request, claim)
-    ):
+    shows_its_code = seats and claim.count == 1 and not (claim.price or isinstance(request, Book))
+    if shows_its_code and _is_counted_per_code(state, request, claim):
         shown = seats.edition, seats.version
         codes = frozenset(code for code in codes if (code.edition, code.version) == shown) or codes
     if seat := route.joins:
@@ -473,7 +469,7 @@ def _check_cap(after, route):
     possible = sum(rivals) > sold.find_cap(after.codes, claim.price, claim.prover)
     reserved = sum(rule.seats for rule in after.rules("reserve", claim.feature) if not rule.lend)
     is_reserved = reserved and sum(h.claim.count for h in held) + reserved > sold.find_cap(
-        after.codes, claim.price
+        after.codes, claim.price, claim.prover
     )
     return [
         *obstacle_if("cap", claim.feature, certain, possible),
