@@ -331,7 +331,7 @@ def _check_reuse(state, request, route):
     """Say whether the manual only permits the reuse of a seat, and does not promise it."""
     claim, codes = route.claim, state.seat_codes(route.claim.counted)
     for old in route.replaces:
-        is_smaller = old.claim.feature == claim.feature and claim.count <= old.claim.count
+        is_smaller = _is_same_product(old.claim, claim) and claim.count <= old.claim.count
         is_sure = old.lingers or (
             is_smaller and claim.units <= old.claim.units and not old.request.job
         )
