@@ -84,6 +84,10 @@ class Driver:
     def list_sessions(self, *statuses):
         return [each for each in self.sessions.values() if each.status in statuses]
 
+    def has_outlived_booking(self, id):
+        job = self.sessions[id].request.job
+        return job and self.sessions[job].status != "booked"
+
     # Choosing targets.
 
     def resolve(self, operation):
@@ -102,7 +106,11 @@ class Driver:
 
     def _may_retry(self, session):
         is_whole = len(session.checkouts) == len(session.request.parts)
-        return is_whole and self.pool.now() - session.changed_s < 5
+        return (
+            is_whole
+            and not self.has_outlived_booking(session.request.id)
+            and self.pool.now() - session.changed_s < 5
+        )
 
     def _resolve_request(self, request):
         job = _pick(self.list_sessions("booked"), request.job)

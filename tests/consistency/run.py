@@ -100,9 +100,7 @@ class Run(logging.Handler):
     def _is_immediate(self, operation):
         """Return whether all servers must know of an operation right after its response."""
         if isinstance(operation, v.Followup):
-            sessions = self.driver.sessions
-            job = sessions[operation.target].request.job
-            return not job or sessions[job].status == "booked"
+            return not self.driver.has_outlived_booking(operation.target)
         return isinstance(operation, v.Request)
 
     async def _ask_why(self, operation):
