@@ -370,6 +370,7 @@ _DESCRIPTIONS_BY_TYPE = {
     "NamedUserView.assigned_at": "When the user got the place",
     "NamedUserView.first_used_at": "The time of the user's first checkout, or null",
     "NamedUserView.reassignable_at": "When the vendor's waiting time ends; null if never used",
+    "NamedUserView.places": "Each place's version and options; omitted if all places are alike",
     "NamedUserView.in_use": "The user's seats, including offline ones; null if unknown",
     "NamedUsersView.users": "The named users, in the order of their assignment",
     "NamedUsersView.reassign_after": "Seconds from a user's first use until reassignment",

@@ -19,6 +19,7 @@ _COLUMNS: Columns[NamedUserView] = {
     "ASSIGNED": lambda each: each.assigned_at,
     "REASSIGNABLE": lambda each: each.free_at or each.reassignable_at or "now (never used)",
 }
+_PLACES: Columns[NamedUserView] = {"PLACES": lambda each: "; ".join(each.places or ["not chosen"])}
 
 
 @click.group("named-users")
@@ -58,7 +59,12 @@ def list_(pool: PoolOptions, feature: str | None) -> None:
             click.echo()
         click.echo(wrap_to_terminal(_summarize_list(found)))
         if found.users:
-            print_table(_COLUMNS, found.users, ("ASSIGNED", "ASSIGNED BY"))
+            has_classes = any(each.places for each in found.users)
+            print_table(
+                {**_COLUMNS, **(_PLACES if has_classes else {})},
+                found.users,
+                ("ASSIGNED", "ASSIGNED BY"),
+            )
 
 
 def _summarize_list(found: NamedUsersView) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 
 class NamedUserCounts(Struct):
@@ -29,6 +29,7 @@ class NamedUserView(Struct):
     reassignable_at: str | None
     free_at: str | None
     in_use: int | None
+    places: list[str] | UnsetType = UNSET
 
 
 class NamedUsersView(Struct):

@@ -164,7 +164,7 @@ async def test_a_running_program_keeps_an_offline_seat_in_excess_from_being_exte
         await office.install(office.code(2))
         seat, program = await office.go_offline("ann", days=2), await office.ask("bob")
         await office.install(office.code(1))
-        assert "the license now allows 1, and 2 are held" in (await office.renew(seat)).detail
+        assert "the pool now allows 1, and 2 are held" in (await office.renew(seat)).detail
         await office.leave(program)
         assert office.count_lasting([await office.renew(seat)]) == 1
 
@@ -333,6 +333,8 @@ async def test_users_keep_their_places_as_far_as_the_codes_allow():
     async with open_office() as office:
         await office.install(office.named(3, options=BASIC), office.named(1, options=PRO))
         assert [(await office.ask(user)).options for user in USERS] == [BASIC] * 3 + [PRO]
+        listed = await office.next_server().admin.named_users.list_users("cad")
+        assert [each.places for each in listed.users] == [["edition=basic"]] * 3 + [["edition=pro"]]
         await office.install(office.named(1, options=BASIC), office.named(1, options=PRO))
         assert [is_granted(await office.ask(user)) for user in USERS] == [True, False, False, True]
 

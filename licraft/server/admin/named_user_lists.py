@@ -6,6 +6,7 @@ import shlex
 from collections import Counter
 
 from licraft.core.command_outcomes import CommandEffect, DenialCode
+from licraft.core.license_terms import terms_of_code
 from licraft.core.named_user_commands import AssignUser, RemoveUser
 from licraft.core.named_users import NamedUser, NamedUserList, is_valid_user_key, user_key
 from licraft.core.pool_held_seats import HoldPurpose
@@ -61,6 +62,10 @@ class NamedUserHandlers:
             _build_user_view(name, user, free_times.get(name, 0), in_use[name] or idle)
             for name, user in names.users.items()
         ]
+        if len(names.classes) > 1:
+            labels = _describe_classes(state, feature)
+            for row, user in zip(users, names.users.values(), strict=True):
+                row.places = [labels[each] for each in user.classes]
         return NamedUsersView(
             feature, names.limit, names.taken, names.reassign_s, users, state.index
         )
@@ -130,6 +135,18 @@ class NamedUserHandlers:
         if units := [price.paid_with for price in view.prices or () if price.paid_with in lists]:
             detail += f": it is paid with {units[0]}, so change the named users of {units[0]}"
         return Problem(409, DenialCode.INVALID_REQUEST, detail)
+
+
+def _describe_classes(state: PoolState, feature: str) -> list[str]:
+    """Return the version and options of each class of a feature's places."""
+    codes = (code for code in state.license.codes if code.feature == feature)
+    options = {terms_of_code(code).options: code.program_options for code in codes}
+    labels = []
+    for each in state.named_users[feature].classes:
+        words = [f"version {each.version}"] if each.version else []
+        words += [f"{name}={text}" for name, text in options[each.options].items()]
+        labels.append(", ".join(words) or "every version, no options")
+    return labels
 
 
 def _find_free_times(state: PoolState, feature: str) -> dict[str, int]:

@@ -152,7 +152,7 @@ def explain_refused_period(feature: str, quota: Quota) -> Problem:
         code = DenialCode.LIMIT_REACHED
         reason = f"the policy now allows {quota.most}, and {quota.used + quota.needed} are held"
     else:
-        reason = f"the license now allows {quota.most}, and {quota.used + quota.needed} are held"
+        reason = f"the pool now allows {quota.most}, and {quota.used + quota.needed} are held"
     summary = f"the seats keep their current end, and cannot be extended: {reason}"
     return build_feature_denial(403, code, feature, summary)
 
@@ -160,7 +160,7 @@ def explain_refused_period(feature: str, quota: Quota) -> Problem:
 def _explain_booking(request: SeatRequest, quota: Quota) -> Problem:
     asked, job = request.asked, request.booking
     if quota.kind is QuotaKind.SEATS:
-        detail = f"the license now allows only {quota.most} seats, and {quota.used} are in use"
+        detail = f"the pool now allows only {quota.most} seats, and {quota.used} are in use"
     elif quota.kind is QuotaKind.BOOKED_UNITS or not quota.key.endswith(f"@{asked.feature}"):
         detail = (
             f"it needs {quota.needed} {request.feature}, and {quota.used} of the {quota.most} "
