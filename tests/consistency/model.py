@@ -39,11 +39,11 @@ class Model:
         splits = range(len(grants) + 1) if isinstance(operation, RULE_CHANGES) else [0]
         self.states = keep_possible(product(self.states, splits), lambda each: attempt(*each))
 
-    def accepts_either(self, request):
-        """Return whether a request could now be granted or not, without any disagreement."""
+    def list_outcomes(self, request):
+        """Return a set with True if a request may be granted now, and False if it need not be."""
         states = [replace(each, pending=(*each.pending, request)) for each in self.states]
         may_deny = any(responses.find_excuses(state, request) for state in states)
-        return may_deny and any(responses.may_grant(state, request) for state in states)
+        return {not may_deny, any(responses.may_grant(state, request) for state in states)}
 
 
 def _explain(state, events, end_s, were_blocked, is_final=True):

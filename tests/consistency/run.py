@@ -74,10 +74,11 @@ class Run(logging.Handler):
             await self._end_sessions(v.Withdraw, "waiting")
         self.steps.append(step := Step(operation, driver.events, self._is_cleaning_up))
         start_s, start_index = pool.now(), pool.log.index
-        if isinstance(operation, v.Request) and not self._is_cleaning_up:
+        outcomes = isinstance(operation, v.Request) and self.model.list_outcomes(operation)
+        if outcomes and not self._is_cleaning_up:
             self.requests += 1
-            self.open_requests += self.model.accepts_either(operation)
-        why = await self._ask_why(operation)
+            self.open_requests += len(outcomes) > 1
+        why = await self._ask_why(operation, outcomes)
         result = await driver.perform(operation)
         try:
             await self._settle(MOMENT_S if self._is_immediate(operation) else SETTLE_S)
@@ -103,19 +104,17 @@ class Run(logging.Handler):
             return not self.driver.has_outlived_booking(operation.target)
         return isinstance(operation, v.Request)
 
-    async def _ask_why(self, operation):
+    async def _ask_why(self, operation, outcomes):
         """`why` must predict a checkout, unless a timer may fire between the two."""
         if not isinstance(operation, v.Checkout) or operation.waits:
             return None
-        may_reuse = self._list_timers() or any(code.share for code in self.model.states[0].codes)
-        if (
-            may_reuse
-            and len(self.pool.names) > 1
-            and isinstance(self.steps[-2].operation, v.Checkin)
-        ):
-            await self.pool.advance(SETTLE_S)  # The other servers learn that a seat can be reused.
-        is_due = any(each.earliest_s < self.pool.now() + 1 for each in self._list_timers())
-        return None if is_due else await self.driver.ask_why(operation)
+        if any(each.earliest_s < self.pool.now() + 2 * SETTLE_S for each in self._list_timers()):
+            return None
+        why = await self.driver.ask_why(operation)
+        if why and len(self.pool.names) > 1 and outcomes != {why.granted}:
+            await self.pool.advance(SETTLE_S)  # It can miss the last second on other servers.
+            why = await self.driver.ask_why(operation)
+        return why
 
     def _list_timers(self):
         holdings = [each for state in self.model.states for each in state.holdings]
