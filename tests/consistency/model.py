@@ -56,6 +56,10 @@ def _explain(state, events, end_s, were_blocked, is_final=True):
         seen.add(node)
         state, rest = node
         timers = list(_list_timers(state, end_s))
+        overdue = [after for is_overdue, after in timers if is_overdue]
+        if overdue and is_final and not rest:
+            todo.append((overdue[0], rest))  # Without events between them, any order will do.
+            continue
         todo += [(after, rest) for _, after in timers]
         for event in rest or [None]:
             try:
@@ -66,7 +70,7 @@ def _explain(state, events, end_s, were_blocked, is_final=True):
                     ]
                 elif not is_final:
                     settled.append(state)
-                elif not any(is_overdue for is_overdue, _ in timers):
+                else:
                     _check_settled(state)
                     settled.append(state)
             except Disagreement as failure:

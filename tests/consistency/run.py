@@ -3,7 +3,7 @@
 import logging
 from dataclasses import MISSING, dataclass, fields, replace
 from itertools import count
-from math import inf
+from math import ceil, inf
 
 from consistency import vocabulary as v
 from consistency.driver import Driver, make_pool
@@ -145,7 +145,7 @@ class Run(logging.Handler):
         await self._end_sessions(v.GiveBack, "offline", "booked")
         if timers := self._list_timers():
             end_s = max(timer.latest_s for timer in timers)
-            await self._perform(v.Sleep(0, int(end_s - self.pool.now())))
+            await self._perform(v.Sleep(0, ceil(end_s - self.pool.now())))
         state, numbers = self.model.states[0], count(1)
         wishes = [(code.feature, code.count, code.version, code.edition) for code in state.codes]
         wishes += [(feature, state.capacity(feature), 0, "") for feature in ("cad", "sim")]
