@@ -570,3 +570,12 @@ async def test_a_step_does_not_have_the_version_of_a_booked_code_that_is_gone():
         await office.book(cad=2)
         await office.install(newer)
         assert (await office.ask("ann", version="2", booking="job")).version == "2"
+
+
+async def test_a_free_product_is_not_held_beyond_its_units():
+    async with open_office() as office:
+        await office.install(office.code(1, expires=office.in_days(1)), office.price(0))
+        assert (await office.go_offline("ann", "flow")).until < str(office.in_days(3))
+        await office.book(5 * DAY_S, flow=1)
+        await office.pass_days(3)
+        assert not is_granted(await office.book(9 * DAY_S, flow=1))
