@@ -607,7 +607,9 @@ def check_standing(state, holding):
         if price.paid_with == claim.counted and (
             holding.is_booking or price.cost(claim.count) <= claim.units
         ):
-            found.append(find_obstacles(rest, holding.request, Route(replace(claim, price=price))))
+            count = claim.count if price.cost(claim.count) <= claim.units else 1
+            route = Route(replace(claim, price=price, count=count))
+            found.append(find_obstacles(rest, holding.request, route))
     best = min(found, key=lambda each: (is_blocked(each), len(each)), default=None)
     if best is None:
         return [Obstacle("license", claim.feature)]

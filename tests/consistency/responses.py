@@ -377,6 +377,7 @@ def accept_renewal(state, renewal, response, is_granted):
         prover = (seats.proof and seats.proof.prover) or ""
         claim = replace(
             old.claim,
+            edition=seats.edition,
             proof=seats.proof,
             prover=prover,
             offline_hours=min(1, old.claim.offline_hours),
