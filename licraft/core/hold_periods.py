@@ -26,7 +26,13 @@ from licraft.core.license_expiry import MAX_SCHEDULE_DATES, future_change_dates
 from licraft.core.license_terms import SeatsByTerms, TermsDemand, parse_terms, terms_of_code
 from licraft.core.licensed_prices import find_current_price, merge_price_codes
 from licraft.core.named_users import NamedUser, NamedUserList, PlaceRequest, user_key
-from licraft.core.pool_held_seats import HoldLimits, HoldPurpose, PoolHeldSeats, booked_seats_id
+from licraft.core.pool_held_seats import (
+    HoldLimits,
+    HoldPurpose,
+    PoolHeldSeats,
+    booked_seats_id,
+    job_of_checkout,
+)
 from licraft.core.prices import ProductClaim, ProductDemand
 from licraft.core.product_version import version_coverage_sort_key
 from licraft.core.quota import QuotaClaim, QuotaState
@@ -304,8 +310,10 @@ class _Holding:
         return others
 
     def _iter_lasting(self, since_s: int) -> Iterator[tuple[str, PoolHeldSeats]]:
+        job = job_of_checkout(self._id)  # All seats of a booking are extended together.
         for id, kept in self._state.kept.items():
-            is_lasting = kept.until_s > since_s and not kept.written_off
+            is_sibling = job and job_of_checkout(id) == job
+            is_lasting = (kept.until_s > since_s or is_sibling) and not kept.written_off
             if is_lasting and kept.feature == self._kept.feature and id != self._id:
                 yield id, kept
 

@@ -237,6 +237,14 @@ async def test_a_booking_in_excess_is_not_extended():
         assert "cannot be extended" in (await office.book(9000.0, cad=4)).detail
 
 
+async def test_the_parts_of_a_booking_must_fit_together_to_be_extended():
+    async with open_office() as office:
+        await office.install(office.code(4), office.price(2))
+        await office.book(cad=2, flow=1)
+        await office.install(office.code(3), office.price(2))
+        assert "cannot be extended" in (await office.book(9000.0, cad=2, flow=1)).detail
+
+
 async def test_a_removed_named_user_cannot_extend_a_booking():
     async with open_office() as office:
         await office.install(office.named(1))
@@ -394,6 +402,17 @@ async def test_an_old_seat_frees_only_the_quotas_that_count_it(lingers):
         assert [(await office.ask("ann", version="2", **more)).status for _ in range(3)] == [
             409
         ] * 3
+
+
+async def test_a_request_waits_while_its_group_makes_it_cost_more_than_the_pool_has():
+    async with open_office() as office:
+        await office.install(office.code(2), office.price("1:2,2:9", level="user", add_up=True))
+        first = await office.ask("ann", "flow")
+        await office.pool.advance(0.1)
+        waiting = asyncio.ensure_future(office.ask("ann", "flow", wait=20.0))
+        await office.pool.advance(2.0)
+        await office.leave(first)
+        assert is_granted(await waiting)
 
 
 # The cheapest way

@@ -143,7 +143,9 @@ class WaitEvaluator:
             plan = replace(plan, earlier=tuple(rivals))
         if plan.needs_seats:
             whole = _add_up_parts(request, plan)
-            if whole.count > self._admission.count_obtainable_seats(request.feature):
+            # Seats that are added up may cost less once other members of their group have ended.
+            saving = max(0, request.count - request.member.units) if request.member else 0
+            if whole.count - saving > self._admission.count_obtainable_seats(request.feature):
                 return Denied(whole, self._admission.build_denial(DenialCode.NO_SEATS, whole))
         return request, plan
 
