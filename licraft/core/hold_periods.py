@@ -153,7 +153,8 @@ class _Holding:
         codes = [code for code in supply.licensed if not code.price and self._is_useful(code)]
         if (total := self._total_quota(codes, since_s, is_today)).is_short and self._kept.count:
             return total
-        if all(code.price for code in supply.licensed):  # Even a free product needs valid units.
+        # Even a free product needs valid units, and for a proof, units of the same signer.
+        if all(code.price for code in supply.provable or supply.licensed):
             return make_quota(QuotaKind.SEATS, "", 0, 0, 1)
         seats = FeatureSeats(self._kept.feature, versions=seats_by_version(codes))
         for sold in (

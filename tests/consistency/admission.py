@@ -118,6 +118,10 @@ def _list_sources(state, request, claim):
             yield SHARED_SEAT, Route(claim, joins=seat)
     exchanged = [each for each, _ in state.held_by(request.instead_of) if len(each.holders) == 1]
     spare = [h for h in held if _lingers_for(h, claim.client) or (h in exchanged and not h.job)]
+    # A product that was paid with other units still frees its own limits.
+    spare += [
+        h for h in exchanged if h not in held and not h.job and h.claim.feature == claim.feature
+    ]
     for size in range(1, len(spare) + 1):
         for old in combinations(spare, size):
             is_alike = all(_is_same_product(each.claim, claim) for each in old)

@@ -36,6 +36,11 @@ def test_the_pool_agrees_with_the_model(shard, number):
     Run(generate(4 * number + shard)).play()
 
 
+@pytest.mark.parametrize("seed", [30433, 30692, 31359, 31966])
+def test_a_seed_that_once_disagreed_agrees(seed):
+    Run(generate(seed)).play()
+
+
 @pytest.mark.gate
 def test_every_pair_of_traits_is_exercised():
     missing = set(combinations(sorted(TRAITS), 2))

@@ -382,7 +382,10 @@ class SeatAcquirer:
             if isinstance(claimed, Denied):
                 return claimed
             places = [plan.new_user for _, plan in claimed if plan.new_user]
-            for command in build_place_commands(self._context.state, places):
+            commands = build_place_commands(self._context.state, places)
+            if isinstance(commands, Problem):
+                return Denied(next(part for part, plan in claimed if plan.new_user), commands)
+            for command in commands:
                 effect = await self._claimer.await_effect(self._context.proposer.submit(command))
                 if effect is not CommandEffect.DONE:
                     return Denied(plans[0][0], effect) if isinstance(effect, Problem) else RETRY

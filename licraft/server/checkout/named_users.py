@@ -74,11 +74,26 @@ def may_share_seat(
     return not is_first_use(state, needed) or needed == find_place(state, feature, user, selection)
 
 
-def build_place_commands(state: PoolState, requests: Sequence[PlaceRequest]) -> list[Command]:
-    """Return the commands that take the places for all the features of one request."""
+def build_place_commands(
+    state: PoolState, requests: Sequence[PlaceRequest]
+) -> list[Command] | Problem:
+    """Return the commands that take the places for all parts of a request, or a denial."""
     if state.version < TakePlaces.SINCE:
         return [RecordFirstUse(each.feature, each.user) for each in requests]
-    return [TakePlaces(tuple(requests))] if requests else []
+    merged: dict[str, PlaceRequest] = {}
+    for each in requests:  # Several parts may be paid with one feature.
+        known = merged.get(each.feature, each)
+        places, provable = (
+            dict.fromkeys(known.places + each.places),
+            known.provable or each.provable,
+        )
+        merged[each.feature] = whole = replace(each, places=tuple(places), provable=provable)
+        if not named_places.has_room(state.named_users[each.feature], whole):
+            summary = f"licensed to named users, and too few places are free for {each.user}"
+            return build_feature_denial(
+                403, DenialCode.NOT_LICENSED, each.feature, summary, cause=NAMED_USERS
+            )
+    return [TakePlaces(tuple(merged.values()))] if merged else []
 
 
 def _list_usable_terms(

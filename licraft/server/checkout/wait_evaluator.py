@@ -144,7 +144,8 @@ class WaitEvaluator:
         if plan.needs_seats:
             whole = _add_up_parts(request, plan)
             # Seats that are added up may cost less once other members of their group have ended.
-            saving = max(0, request.count - request.member.units) if request.member else 0
+            parts = [request, *(part for part, _ in rivals)]
+            saving = sum(max(0, each.count - each.member.units) for each in parts if each.member)
             if whole.count - saving > self._admission.count_obtainable_seats(request.feature):
                 return Denied(whole, self._admission.build_denial(DenialCode.NO_SEATS, whole))
         return request, plan
