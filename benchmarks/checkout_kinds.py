@@ -5,15 +5,15 @@ same request fields as the Python client. All servers share one core, and the cl
 No user holds two seats at once, so the exit status is 1 if any request is denied or fails.
 
 Each row has two ratios to its baseline: of cycles per second, and of cycles per CPU second of the
-pool's servers. A goal is met only if both reach it. `benchmarks.controls` interleaves the runs. The
+pool's servers. A goal is met only if both reach it. `support/controls.py` interleaves the runs. The
 control of the bare pool is a second bare pool.
 
 * `everything`: the other features use every rule and license model, and such seats are held (see
-  `benchmarks.full_pool`).
+  `support/full_pool.py`).
 * `limit-cold`: a limit of 2 seats per user. The run follows a pause in which the servers return
   their shares of the limits, so each user's first checkout waits for a commit. Every other run
   follows a warm-up, which with a limit lasts 3 s, so that the servers collect shares.
-* `limit-nginx`, `limit-haproxy`: behind the shipped proxy files (see `benchmarks.proxies`). Each
+* `limit-nginx`, `limit-haproxy`: behind the shipped proxy files (see `support/proxies.py`). Each
   user has a TLS connection from a loopback address of their own. The baseline is a feature without
   a limit, behind the same proxy.
 
@@ -39,12 +39,12 @@ from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from benchmarks.controls import Ratio, compare, control_name, run_interleaved
-from benchmarks.full_pool import SHARED_FEATURE, hold_every_kind_of_seat, install_everything
-from benchmarks.load_generator import LoadResult, Workload, median_load, run_load, warm_up_s
-from benchmarks.proxies import run_proxy
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import (
+from benchmarks.support.controls import Ratio, compare, control_name, run_interleaved
+from benchmarks.support.full_pool import SHARED_FEATURE, hold_every_kind_of_seat, install_everything
+from benchmarks.support.load_generator import LoadResult, Workload, median_load, run_load, warm_up_s
+from benchmarks.support.proxies import run_proxy
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import (
     FEATURE,
     FIXED_PRICE_PRODUCT,
     LEVELED_PRODUCT,

@@ -22,7 +22,7 @@ from dataclasses import asdict, dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from benchmarks.raft_members import (
+from benchmarks.support.raft_members import (
     NAMES,
     MemberConfig,
     run_with_server_settings,
@@ -31,7 +31,7 @@ from benchmarks.raft_members import (
     start_members,
     write_certificates,
 )
-from benchmarks.reporting import SampleStats, make_argument_parser, report_results
+from benchmarks.support.reporting import SampleStats, make_argument_parser, report_results
 from licraft.replication.engine import Engine
 
 COMMAND = bytes(60)

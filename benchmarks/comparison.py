@@ -5,7 +5,7 @@ TLS, authentication, a per-user limit and proofs, and then without them. One Go 
 the load in each system's own protocol, over connections that stay open. All servers share one core,
 and the clients use another. Only installed systems are included.
 
-`benchmarks.controls` interleaves the runs, each of which follows a warm-up. The control is a second
+`support/controls.py` interleaves the runs, each of which follows a warm-up. The control is a second
 licraft pool. The HTML report adds latencies and charts, and lists where the comparison favors or
 penalizes each system. The exit status is 1 if any request is denied or fails.
 
@@ -27,13 +27,13 @@ from functools import partial
 from pathlib import Path
 
 import licraft
-from benchmarks import other_systems
-from benchmarks.comparison_report import Document, format_summary, render_report
-from benchmarks.comparison_setups import BASELINE, COMPARISONS, SystemSetup
-from benchmarks.controls import control_name, run_interleaved
-from benchmarks.load_generator import run_load, warm_up_s
-from benchmarks.reporting import describe_machine, format_machine_line
-from benchmarks.systems import Endpoint
+from benchmarks.support import other_systems
+from benchmarks.support.comparison_report import Document, format_summary, render_report
+from benchmarks.support.comparison_setups import BASELINE, COMPARISONS, SystemSetup
+from benchmarks.support.controls import control_name, run_interleaved
+from benchmarks.support.load_generator import run_load, warm_up_s
+from benchmarks.support.reporting import describe_machine, format_machine_line
+from benchmarks.support.systems import Endpoint
 
 _DEFAULT_SYSTEMS = ["licraft", "redis", "etcd"]
 

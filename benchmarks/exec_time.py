@@ -18,9 +18,9 @@ import time
 from functools import partial
 from statistics import median
 
-from benchmarks.controls import compare, control_name, run_interleaved
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import FEATURE, SEATS, run_licraft_pool
+from benchmarks.support.controls import compare, control_name, run_interleaved
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import FEATURE, SEATS, run_licraft_pool
 
 LICRAFT = "from licraft.__main__ import main; main()"
 PROGRAM = f"""

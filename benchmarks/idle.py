@@ -22,22 +22,22 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from benchmarks.long_run_member import (
+from benchmarks.support.long_run_member import (
     FEATURES,
     SERVERS,
     MemberStats,
     resident_bytes,
     run_long_member,
 )
-from benchmarks.loop_lag import LoopPause
-from benchmarks.raft_members import NAMES, MemberGroup, start_members, write_certificates
-from benchmarks.reporting import (
+from benchmarks.support.loop_lag import LoopPause
+from benchmarks.support.raft_members import NAMES, MemberGroup, start_members, write_certificates
+from benchmarks.support.reporting import (
     format_machine_line,
     format_table,
     make_argument_parser,
     write_json_results,
 )
-from benchmarks.systems import FEATURE, run_licraft_pool
+from benchmarks.support.systems import FEATURE, run_licraft_pool
 
 _SETTLE_S = 10.0
 _LEAST_PER_S = 100

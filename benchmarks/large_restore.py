@@ -21,9 +21,9 @@ from http.client import HTTPConnection
 
 import msgspec
 
-from benchmarks.reporting import make_argument_parser, report_results
 from benchmarks.restore import run_pool_command
-from benchmarks.systems import FEATURE, Cluster, run_licraft_pool, wait_until_deployed
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import FEATURE, Cluster, run_licraft_pool, wait_until_deployed
 from licraft.client import Client
 from licraft.core.backup_parts import decode_backup, encode_backup
 from licraft.core.client_identity import ClientIdentity

@@ -31,8 +31,8 @@ from pathlib import Path
 
 import httpx
 
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import FEATURE, Cluster, run_licraft_pool, write_license
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import FEATURE, Cluster, run_licraft_pool, write_license
 from licraft.client import AsyncClient
 from licraft.errors import LicraftError
 

@@ -34,11 +34,11 @@ import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import asdict, dataclass, field
 
-from benchmarks.disk_digests import last_common_digests, replay_digests
-from benchmarks.kill_targets import SEATS, EtcdTarget, KillTarget, Leadership, LicraftTarget
-from benchmarks.raft_members import free_addresses
-from benchmarks.reporting import SampleStats, make_argument_parser, report_results
-from benchmarks.systems import POOL, Cluster, run_etcd_cluster, run_licraft_pool
+from benchmarks.support.disk_digests import last_common_digests, replay_digests
+from benchmarks.support.kill_targets import SEATS, EtcdTarget, KillTarget, Leadership, LicraftTarget
+from benchmarks.support.raft_members import free_addresses
+from benchmarks.support.reporting import SampleStats, make_argument_parser, report_results
+from benchmarks.support.systems import POOL, Cluster, run_etcd_cluster, run_licraft_pool
 
 _SERVERS = 3
 _PROBE_EVERY_S = 0.025

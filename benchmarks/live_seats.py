@@ -31,11 +31,11 @@ from uuid import uuid4
 import msgspec
 import uvloop
 
-from benchmarks.load_generator import run_load
-from benchmarks.long_run_member import resident_bytes
-from benchmarks.loop_lag import LagProbe
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import FEATURE, SEATS, Endpoint, run_licraft_pool
+from benchmarks.support.load_generator import run_load
+from benchmarks.support.long_run_member import resident_bytes
+from benchmarks.support.loop_lag import LagProbe
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import FEATURE, SEATS, Endpoint, run_licraft_pool
 from licraft.api.http.encoding import build_response
 from licraft.api.metrics.server_metrics import render_metrics
 from licraft.api.routes import ROUTES

@@ -15,7 +15,7 @@ from dataclasses import asdict
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from benchmarks.reporting import SampleStats, make_argument_parser, report_results
+from benchmarks.support.reporting import SampleStats, make_argument_parser, report_results
 from licraft.client import machine_id
 from licraft.licensing.codes import make_code
 from licraft.licensing.keys import generate, public_text

@@ -21,9 +21,9 @@ from http.client import HTTPConnection
 
 import uvloop
 
-from benchmarks.load_generator import user_and_system_cpu_s
-from benchmarks.reporting import SampleStats, make_argument_parser, report_results
-from benchmarks.systems import FEATURE, Cluster, run_licraft_pool
+from benchmarks.support.load_generator import user_and_system_cpu_s
+from benchmarks.support.reporting import SampleStats, make_argument_parser, report_results
+from benchmarks.support.systems import FEATURE, Cluster, run_licraft_pool
 from licraft.client import Client
 from licraft.schema.fields import SLICE_S
 

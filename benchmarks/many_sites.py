@@ -1,6 +1,6 @@
 """Benchmark the CPU time and memory of a parent pool that carries 500 sites.
 
-The parent is a real pool with HTTPS and default settings. `benchmarks.site_load` plays the sites,
+The parent is a real pool with HTTPS and default settings. `support/site_load.py` plays the sites,
 all of them in their office hours. The phases are normal operation, a license change, and a shortage
 that leaves too few seats for the sites' spare ones. That phase lasts at least until the sites have
 leased spare seats again and the parent has recalled them. The exit status is 1 if a request fails,
@@ -22,11 +22,11 @@ from dataclasses import asdict, dataclass
 import msgspec
 import uvloop
 
-from benchmarks.load_generator import user_and_system_cpu_s
-from benchmarks.long_run_member import resident_bytes
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.site_load import SEATS_IN_USE, SimulatedSite
-from benchmarks.systems import (
+from benchmarks.support.load_generator import user_and_system_cpu_s
+from benchmarks.support.long_run_member import resident_bytes
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.site_load import SEATS_IN_USE, SimulatedSite
+from benchmarks.support.systems import (
     FEATURE,
     READY_WITHIN_S,
     Cluster,

@@ -5,7 +5,7 @@ server, and no seat is free. That server is killed. The run continues until the 
 the server's seats, while a newcomer keeps requesting a seat. The exit status is 1 if a seat was
 lost or expired, or if the newcomer got one, or if a proof is invalid.
 
-Most of the clients are the Go program in `benchmarks/holders`, which imitates the Python client's
+Most of the clients are the Go program in `support/holders`, which imitates the Python client's
 heartbeats, timeouts and order of servers. Change it when you change those. It always makes full
 handshakes, and every tenth client verifies certificates and proofs. As a cross-check, 36 clients
 are real Python clients. If the Go clients lagged by more than a second, the run has measured them
@@ -36,11 +36,11 @@ from typing import Any, TypeVar
 
 import httpx
 
-from benchmarks.load_generator import cpu_time_s
-from benchmarks.long_run_member import resident_bytes
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.seat_holders import App, run_go_holders, run_python_holders
-from benchmarks.systems import (
+from benchmarks.support.load_generator import cpu_time_s
+from benchmarks.support.long_run_member import resident_bytes
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.seat_holders import App, run_go_holders, run_python_holders
+from benchmarks.support.systems import (
     FEATURE,
     LIMITED_FEATURE,
     Cluster,

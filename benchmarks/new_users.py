@@ -27,12 +27,12 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from benchmarks.disk_digests import replay_log
-from benchmarks.load_generator import Workload, run_load
-from benchmarks.long_run_member import resident_bytes
-from benchmarks.raft_members import free_addresses
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import (
+from benchmarks.support.disk_digests import replay_log
+from benchmarks.support.load_generator import Workload, run_load
+from benchmarks.support.long_run_member import resident_bytes
+from benchmarks.support.raft_members import free_addresses
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import (
     LIMITED_FEATURE,
     POOL,
     SEATS,

@@ -18,7 +18,7 @@ from functools import partial
 from importlib import import_module
 from pathlib import Path
 
-from benchmarks.reporting import SampleStats, make_argument_parser, report_results
+from benchmarks.support.reporting import SampleStats, make_argument_parser, report_results
 from licraft.errors import LicenseError
 from licraft.licensing.codes import make_code, read_code
 from licraft.licensing.keys import generate

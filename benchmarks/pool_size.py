@@ -18,8 +18,8 @@ from itertools import cycle, islice
 from statistics import median
 from typing import cast
 
-from benchmarks.controls import compare, control_name
-from benchmarks.reporting import make_argument_parser, report_results
+from benchmarks.support.controls import compare, control_name
+from benchmarks.support.reporting import make_argument_parser, report_results
 from licraft.licensing.license_file import MAX_CODES
 from licraft.schema.checkouts import Authorization, CheckinRequest, CheckoutRequest, ClientInfo
 from licraft.server.checkout.checkout_handler import CheckoutResult

@@ -17,10 +17,17 @@ from functools import partial
 
 import httpx
 
-from benchmarks.controls import compare, control_name, run_interleaved
-from benchmarks.load_generator import LoadResult, median_load, run_load
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import FEATURE, READY_WITHIN_S, SEATS, Cluster, Endpoint, run_licraft_pool
+from benchmarks.support.controls import compare, control_name, run_interleaved
+from benchmarks.support.load_generator import LoadResult, median_load, run_load
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import (
+    FEATURE,
+    READY_WITHIN_S,
+    SEATS,
+    Cluster,
+    Endpoint,
+    run_licraft_pool,
+)
 
 _RUN_S = 2.0
 

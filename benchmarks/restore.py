@@ -15,8 +15,8 @@ import subprocess
 import sys
 import time
 
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import FEATURE, SEATS, run_licraft_pool, wait_until_deployed
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import FEATURE, SEATS, run_licraft_pool, wait_until_deployed
 from licraft.client import Client
 
 

@@ -1,6 +1,6 @@
 """Benchmark checkouts at a site that is 150 ms away from its parent. Needs root and iproute2.
 
-Four pools run in network namespaces (see `benchmarks.wan`): an ordinary pool, a parent and two
+Four pools run in network namespaces (see `tests.support.wan`): an ordinary pool, a parent and two
 sites. A relay delays every packet between them by 75 ms each way. One Python client for each pool
 checks out one seat at a time. Checkouts at the ordinary pool, its control and a site alternate.
 
@@ -18,9 +18,9 @@ from dataclasses import asdict, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
-from benchmarks.controls import compare, control_name
-from benchmarks.reporting import SampleStats, make_argument_parser, report_results
-from benchmarks.systems import (
+from benchmarks.support.controls import compare, control_name
+from benchmarks.support.reporting import SampleStats, make_argument_parser, report_results
+from benchmarks.support.systems import (
     FEATURE,
     POOL,
     READY_WITHIN_S,
@@ -29,12 +29,12 @@ from benchmarks.systems import (
     wait_until_deployed,
     write_license,
 )
-from benchmarks.wan import ROUND_TRIP_S, Wan
 from licraft.client import Client
 from licraft.daemon.child_processes import build_run_command
 from licraft.licensing.keys import write_keys
 from licraft.provisioning.pool_files import PlannedPool, plan_local_servers, write_new_pool_files
 from licraft.schema.sites import SiteLimitsBody, SiteSettings
+from tests.support.wan import ROUND_TRIP_S, Wan
 
 _SITES = "lyon", "pune"
 _OFFICES = "local", "hq", *_SITES

@@ -2,7 +2,7 @@
 
 A parent and its sites run the real server code in virtual time, with 150 ms of delay in each
 direction. No request has `wait`. By default, the license has 25% fewer seats than the best fixed
-split needs to grant 99% of the same requests (see `benchmarks.office_demand`). The exit status is 1
+split needs to grant 99% of the same requests (see `support/office_demand.py`). The exit status is 1
 if the sites grant less than 99%, or ever more seats than the license has.
 
 To make virtual time cheap, the benchmark changes the following. The thresholds and timers that move
@@ -28,7 +28,7 @@ from contextlib import AsyncExitStack, ExitStack
 from dataclasses import asdict, dataclass, field
 from unittest.mock import patch
 
-from benchmarks.office_demand import (
+from benchmarks.support.office_demand import (
     DAY_S,
     HOUR_S,
     Session,
@@ -36,7 +36,7 @@ from benchmarks.office_demand import (
     size_best_fixed_split,
     size_single_pool,
 )
-from benchmarks.reporting import make_argument_parser, report_results
+from benchmarks.support.reporting import make_argument_parser, report_results
 from licraft.schema.checkouts import Authorization, CheckoutRequest, ClientInfo
 from licraft.schema.sites import SiteLimitsBody
 from licraft.server.sites.usage_upload import UsageUploader

@@ -26,10 +26,10 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from statistics import median
 
-from benchmarks.load_generator import MINIMAL, Workload, cpu_time_s, run_load
-from benchmarks.long_run_member import resident_bytes
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import (
+from benchmarks.support.load_generator import MINIMAL, Workload, cpu_time_s, run_load
+from benchmarks.support.long_run_member import resident_bytes
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import (
     FEATURE,
     SEATS,
     Cluster,

@@ -20,8 +20,8 @@ from urllib.parse import urlsplit
 
 import httpx
 
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import Cluster, run_licraft_pool
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import Cluster, run_licraft_pool
 
 _WITHIN_S = 60.0
 _GRANTED = b"HTTP/1.1 201 "

@@ -18,8 +18,8 @@ from statistics import median
 import httpx
 from playwright.sync_api import Browser, CDPSession, Page
 
-from benchmarks.reporting import make_argument_parser, report_results
-from benchmarks.systems import Cluster, run_licraft_pool
+from benchmarks.support.reporting import make_argument_parser, report_results
+from benchmarks.support.systems import Cluster, run_licraft_pool
 
 _FEATURES = [f"com.example.suite.simulation.nonlinear.solver-{n}" for n in range(2000)]
 _FULL = 120

@@ -1,8 +1,8 @@
 """Benchmark the morning of a working day, with everything switched on, and a server that is killed.
 
 A pool of three real servers runs at default settings with https, proofs, and every license model
-and kind of rule (see `benchmarks.full_pool`). It has a site with one server. A web UI is open, and
-every server's metrics are scraped (see `benchmarks.observers`).
+and kind of rule (see `support/full_pool.py`). It has a site with one server. A web UI is open, and
+every server's metrics are scraped (see `support/observers.py`).
 
 5,000 users arrive at random within five minutes, and use a random server first. Each opens a plain
 feature and keeps it. 10% of them work at the site, and use nothing else. Another 15% also open two
@@ -37,18 +37,23 @@ from dataclasses import asdict, dataclass, field, replace
 
 import msgspec
 
-from benchmarks.controls import compare, control_name
-from benchmarks.full_pool import (
+from benchmarks.support.controls import compare, control_name
+from benchmarks.support.full_pool import (
     SHARED_FEATURE,
     check_out_offline,
     hold_every_kind_of_seat,
     install_everything,
 )
-from benchmarks.load_generator import build_go_program, cpu_time_s
-from benchmarks.observers import run_observers
-from benchmarks.reporting import SampleStats, format_table, make_argument_parser, report_results
-from benchmarks.seat_holders import App, HolderReport, TimedCheckout, run_go_holders
-from benchmarks.systems import (
+from benchmarks.support.load_generator import build_go_program, cpu_time_s
+from benchmarks.support.observers import run_observers
+from benchmarks.support.reporting import (
+    SampleStats,
+    format_table,
+    make_argument_parser,
+    report_results,
+)
+from benchmarks.support.seat_holders import App, HolderReport, TimedCheckout, run_go_holders
+from benchmarks.support.systems import (
     FEATURE,
     FIXED_PRICE_PRODUCT,
     LEVELED_PRODUCT,

@@ -12,11 +12,6 @@ import pytest
 TESTS = Path(__file__).resolve().parents[1]
 
 BENCHMARK_TEST_PREFIX = "test_bench_"
-BENCHMARK_IMPORT_EXCEPTIONS = {
-    "test_large_reports.py",  # The synthetic usage log of `benchmarks.usage_report`.
-    "test_sites_over_a_wan.py",  # The network namespaces of `benchmarks.wan`.
-    "test_usage_report_endpoint.py",  # The synthetic usage log of `benchmarks.usage_report`.
-}
 
 _IMPORT = re.compile(
     r"""(?:^|["';]|\\n) *(?:from +([\w.]+) +)?import +(\([^)]*\)|[\w., ]+)""", re.MULTILINE
@@ -71,4 +66,4 @@ def test_only_the_tests_of_the_benchmarks_import_them():
         if any(name.partition(".")[0] == "benchmarks" for name in names)
         and not path.name.startswith(BENCHMARK_TEST_PREFIX)
     }
-    assert importers == BENCHMARK_IMPORT_EXCEPTIONS
+    assert importers == set()

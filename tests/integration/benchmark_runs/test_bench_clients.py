@@ -5,10 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from benchmarks import checkout_kinds, other_systems, systems
+from benchmarks import checkout_kinds
 from benchmarks.checkout_kinds import KINDS
-from benchmarks.comparison_setups import COMPARISONS
-from benchmarks.load_generator import MINIMAL, Workload, run_load
+from benchmarks.support import other_systems, systems
+from benchmarks.support.comparison_setups import COMPARISONS
+from benchmarks.support.load_generator import MINIMAL, Workload, run_load
 
 pytestmark = [
     pytest.mark.gate,

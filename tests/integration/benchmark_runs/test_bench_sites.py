@@ -3,7 +3,7 @@
 import pytest
 
 from benchmarks import many_sites, site_week
-from benchmarks.office_demand import Session, size_best_fixed_split, size_single_pool
+from benchmarks.support.office_demand import Session, size_best_fixed_split, size_single_pool
 
 
 def _sessions(site, count, start_s):

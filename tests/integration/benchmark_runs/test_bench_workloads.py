@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from benchmarks.checkout_kinds import KINDS
-from benchmarks.load_generator import run_load
-from benchmarks.systems import Endpoint
+from benchmarks.support.load_generator import run_load
+from benchmarks.support.systems import Endpoint
 from licraft.schema.checkouts import CheckoutRequest
 from licraft.schema.license_proofs import parse_vendor_fingerprints, proof_version
 

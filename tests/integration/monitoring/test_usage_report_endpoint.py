@@ -11,10 +11,9 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from support import usage_year
 from support.processes import wait_for
 from support.synthetic_usage import FORMULA, SEATS, start_server_with_usage, today, year
-
-from benchmarks import usage_report
 
 WITHIN_S = 90
 GATED = "support.gated_counting"
@@ -209,8 +208,8 @@ def test_stopping_the_server_kills_the_report_process(pool, gate):
 
 @pytest.mark.gate
 def test_csv_of_a_busy_year_matches_the_command(tmp_path):
-    seats = {f"feature{number}": 3 for number in range(usage_report.FEATURES)}
-    pool = start_server_with_usage(tmp_path / "pool", usage_report.generate_year(20_000), seats)
+    seats = {f"feature{number}": 3 for number in range(usage_year.FEATURES)}
+    pool = start_server_with_usage(tmp_path / "pool", usage_year.generate_year(20_000), seats)
     try:
         found = wait_for_report(pool, "from=2025-12-01&to=2026-10-31")
         days = ("--from", "2025-12-01", "--to", "2026-10-31")

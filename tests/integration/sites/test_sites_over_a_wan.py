@@ -10,8 +10,8 @@ from contextlib import closing, contextmanager
 import pytest
 from support.processes import READY_S, ServerPool, wait_for
 from support.site_processes import add_site, join, leased, wait_until_usable
+from support.wan import ROUND_TRIP_S, Wan
 
-from benchmarks.wan import ROUND_TRIP_S, Wan
 from licraft.client import Client
 from licraft.daemon.child_processes import build_run_command
 

@@ -10,10 +10,10 @@ from functools import partial
 import pytest
 
 from benchmarks.checkout_kinds import format_rows, plan_trials
-from benchmarks.comparison_report import format_summary, render_report, result_rows
-from benchmarks.comparison_setups import COMPARISONS
-from benchmarks.controls import Ratio, compare, run_interleaved
-from benchmarks.load_generator import LoadResult, cpu_time_s, median_load
+from benchmarks.support.comparison_report import format_summary, render_report, result_rows
+from benchmarks.support.comparison_setups import COMPARISONS
+from benchmarks.support.controls import Ratio, compare, run_interleaved
+from benchmarks.support.load_generator import LoadResult, cpu_time_s, median_load
 
 pytestmark = pytest.mark.gate
 

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from benchmarks.loop_lag import LagProbe, LoopPause
-from benchmarks.reporting import (
+from benchmarks.support.loop_lag import LagProbe, LoopPause
+from benchmarks.support.reporting import (
     SampleStats,
     describe_machine,
     format_machine_line,

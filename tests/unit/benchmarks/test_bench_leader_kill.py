@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from benchmarks import leader_kill
-from benchmarks.disk_digests import last_common_digests, replay_digests
-from benchmarks.kill_targets import Leadership
 from benchmarks.leader_kill import BackgroundLoad, FailoverResult, kill_leader_repeatedly
-from benchmarks.raft_members import free_addresses
-from benchmarks.systems import Cluster, ServerProcess
+from benchmarks.support.disk_digests import last_common_digests, replay_digests
+from benchmarks.support.kill_targets import Leadership
+from benchmarks.support.raft_members import free_addresses
+from benchmarks.support.systems import Cluster, ServerProcess
 from licraft.core import state_version
 from licraft.core.codec import encode_entry, state_digest
 from licraft.core.log.commands import FormPool, LogEntry, Member

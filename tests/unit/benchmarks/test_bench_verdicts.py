@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from benchmarks.new_users import Sample, find_leaks
-from benchmarks.observers import Observations
-from benchmarks.seat_holders import HolderReport, TimedCheckout
+from benchmarks.support.observers import Observations
+from benchmarks.support.seat_holders import HolderReport, TimedCheckout
 from benchmarks.working_day import plan_demand, summarize_day
 
 pytestmark = pytest.mark.gate

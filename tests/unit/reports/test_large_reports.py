@@ -2,7 +2,8 @@
 
 from datetime import UTC, datetime, timedelta
 
-from benchmarks.usage_report import BEGIN_S, FEATURES, write_usage_log
+from support.usage_year import BEGIN_S, FEATURES, write_usage_log
+
 from licraft.reports.log_events import UsageLogReader
 from licraft.reports.periods import ReportPeriod
 from licraft.reports.usage_report_builder import UsageReportBuilder

@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from benchmarks.load_generator import CLIENTS_CORE
-from benchmarks.systems import (
+from benchmarks.support.load_generator import CLIENTS_CORE
+from benchmarks.support.systems import (
     Cluster,
     Endpoint,
     ServerProcess,
@@ -26,7 +26,7 @@ from benchmarks.systems import (
     write_tls_files,
 )
 
-_CONFIG = Path(__file__).resolve().parents[1] / "config"
+_CONFIG = Path(__file__).resolve().parents[2] / "config"
 _NGINX_MAIN = """\
 daemon off; master_process off; pid nginx.pid; error_log stderr;
 events {{ worker_connections 8192; }}

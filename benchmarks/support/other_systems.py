@@ -21,7 +21,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
-from benchmarks.systems import (
+from benchmarks.support.systems import (
     READY_WITHIN_S,
     SEATS,
     Endpoint,

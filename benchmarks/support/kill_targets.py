@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 import httpx
 
-from benchmarks.systems import FEATURE, Cluster, write_license
+from benchmarks.support.systems import FEATURE, Cluster, write_license
 
 MOVED = "moved"
 SEATS = {FEATURE: 100, MOVED: 90}

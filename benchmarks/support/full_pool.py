@@ -13,8 +13,8 @@ from functools import partial
 
 import httpx
 
-from benchmarks.seat_holders import PythonHolders, watch_python_seats
-from benchmarks.systems import (
+from benchmarks.support.seat_holders import PythonHolders, watch_python_seats
+from benchmarks.support.systems import (
     FEATURE,
     FIXED_PRICE_PRODUCT,
     LEVELED_PRODUCT,

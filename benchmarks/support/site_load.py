@@ -22,7 +22,7 @@ from typing import TypeVar
 
 import msgspec
 
-from benchmarks.systems import FEATURE
+from benchmarks.support.systems import FEATURE
 from licraft.core.seats.borrowing import min_allocation_within_threshold
 from licraft.core.site_records.sites import MAX_LISTED_REQUESTS
 from licraft.core.site_records.uplink import ParentConnection

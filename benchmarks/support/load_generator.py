@@ -1,6 +1,6 @@
 """Run many concurrent clients against a system, and measure the CPU time of its processes.
 
-The clients are the Go program in `benchmarks/cycles`, a single process pinned to its own core.
+The clients are the Go program in `support/cycles`, a single process pinned to its own core.
 """
 
 from __future__ import annotations
@@ -18,7 +18,13 @@ from functools import cache
 from pathlib import Path
 from typing import Literal
 
-from benchmarks.systems import FEATURE, LEVELED_PRODUCT, LIMITED_FEATURE, Endpoint, pin_to_core
+from benchmarks.support.systems import (
+    FEATURE,
+    LEVELED_PRODUCT,
+    LIMITED_FEATURE,
+    Endpoint,
+    pin_to_core,
+)
 
 CLIENTS_CORE = 1
 
@@ -185,7 +191,7 @@ def user_and_system_cpu_s(pids: Sequence[int]) -> tuple[float, float]:
 
 @cache
 def build_go_program(name: str) -> Path:
-    """Compile the Go program in the directory `benchmarks/NAME`, and return its path."""
+    """Compile the Go program in the directory `benchmarks/support/NAME`, and return its path."""
     if shutil.which("go") is None:
         sys.exit("Go is needed for the clients (Debian: apt-get install golang-go)")
     program, source = Path("build", name).resolve(), Path(__file__).resolve().parent / name

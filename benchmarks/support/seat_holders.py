@@ -1,6 +1,6 @@
 """Applications that each hold one proved seat, for the benchmarks that kill a server.
 
-`GoHolders` runs thousands of them with the Go program in `benchmarks/holders`, which imitates the
+`GoHolders` runs thousands of them with the Go program in `support/holders`, which imitates the
 Python client. `PythonHolders` runs a few dozen real clients as a cross-check.
 """
 
@@ -22,8 +22,8 @@ from typing import Any
 
 import msgspec
 
-from benchmarks.load_generator import build_go_program
-from benchmarks.systems import Cluster
+from benchmarks.support.load_generator import build_go_program
+from benchmarks.support.systems import Cluster
 from licraft.client import Client, Seat
 
 _CLIENTS_PER_PROCESS = 5000

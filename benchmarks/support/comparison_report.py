@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from html import escape
 from typing import Any
 
-from benchmarks.comparison_setups import BASELINE
-from benchmarks.controls import compare, control_name
-from benchmarks.reporting import format_table
+from benchmarks.support.comparison_setups import BASELINE
+from benchmarks.support.controls import compare, control_name
+from benchmarks.support.reporting import format_table
 
 Document = dict[str, Any]
 _WIDTH, _LEFT, _RIGHT, _ROW = 860, 210, 110, 26

@@ -1,5 +1,5 @@
 // Command holders runs thousands of licraft clients, each with one proved seat and its own TLS
-// connections. benchmarks/seat_holders.py starts it.
+// connections. benchmarks/support/seat_holders.py starts it.
 //
 // It reads a Config as one line of JSON, and starts the clients. It then responds to each further
 // line with a Report. The line "mark" first resets the report's statistics, and "checkouts"
@@ -31,7 +31,7 @@ type Config struct {
 	Released  bool // no jitter on connection timeouts, and no retries while a server is slow
 }
 
-// App describes one client. `App` in benchmarks/seat_holders.py explains the fields.
+// App describes one client. `App` in benchmarks/support/seat_holders.py explains the fields.
 type App struct {
 	URLs          []string
 	Feature, User string

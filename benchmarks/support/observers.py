@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 
 import httpx
 
-from benchmarks.systems import Cluster
+from benchmarks.support.systems import Cluster
 
 _CHANGES, _EVENTS, _METRICS = "/v1/feature-changes", "/v1/events", "/metrics"
 _WEB_UI_INTERVALS_S = {

@@ -13,15 +13,15 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from benchmarks.loop_lag import LagProbe, LoopPause
-from benchmarks.raft_members import (
+from benchmarks.support.loop_lag import LagProbe, LoopPause
+from benchmarks.support.raft_members import (
     NAMES,
     MemberConfig,
     run_with_server_settings,
     serve_commands,
     start_member_engine,
 )
-from benchmarks.systems import POOL, write_license
+from benchmarks.support.systems import POOL, write_license
 from licraft.core import state_version
 from licraft.core.codec import encode_entry
 from licraft.core.log.commands import (

@@ -7,9 +7,9 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
 
-from benchmarks import other_systems, systems
-from benchmarks.load_generator import MINIMAL, Workload
-from benchmarks.systems import Endpoint
+from benchmarks.support import other_systems, systems
+from benchmarks.support.load_generator import MINIMAL, Workload
+from benchmarks.support.systems import Endpoint
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,1 @@
+"""What the benchmarks are built from: servers, load generators, controls and reports."""
