@@ -1,6 +1,7 @@
 """A short `make chaos`: real servers are killed, paused and, where possible, partitioned.
 
-How long a failover takes is checked in virtual time, in `unit/client/test_failover_time.py`.
+How long a failover takes is checked in virtual time:
+`unit/client/heartbeats/test_failover_time.py`.
 """
 
 import shutil

@@ -6,8 +6,9 @@ from itertools import groupby
 
 REAL_TIME = re.compile(
     r"tests/(docs|page|conformance|contract|generated|integration|kubernetes)/"
-    r"|tests/(unit/cli/test_cli_demo|chaos/test_real_pools)"
-    r"|tests/released/test_(exports|formats|http_api|license_models\.|upgrade)"
+    r"|tests/(unit/cli/servers/test_cli_demo|chaos/test_real_pools)"
+    r"|tests/released/(mixed_pools/|programs/|upgrades/)"
+    r"|tests/released/\w+/test_(exports|formats|http_api|license_models)\."
 )
 """Matches the tests that mostly wait in real time and use little CPU."""
 REAL_TIME_WORKERS = 3
@@ -15,11 +16,11 @@ REAL_TIME_WORKERS = 3
 workers run only CPU-bound tests.
 """
 
-_DEMOS = ("tests/docs/", "tests/unit/cli/test_cli_demo")
+_DEMOS = ("tests/docs/", "tests/unit/cli/servers/test_cli_demo")
 """Tests that need the demo's fixed ports, and so all run on one worker."""
 _FIRST = (
     *_DEMOS,
-    *("tests/chaos/", "tests/conformance/", "tests/page/", "tests/released/test_upgrade"),
+    *("tests/chaos/", "tests/conformance/", "tests/page/", "tests/released/upgrades/"),
     *("tests/integration/pool/test_processes", "tests/kubernetes/test_cluster"),
 )
 """The slowest tests, which start first."""

@@ -1,4 +1,4 @@
-"""Queue tests beyond `tests/property/test_queue_model.py`: job steps, versions, size and
+"""Queue tests beyond `tests/property/checkouts/test_queue_model.py`: job steps, versions, size and
 fairness.
 """
 

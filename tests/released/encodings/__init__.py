@@ -1,0 +1,1 @@
+"""Stored files and peer messages are compatible with those of each release."""

@@ -1,0 +1,1 @@
+"""The released commands, configuration, HTTP API and Python API still work."""

@@ -1,0 +1,1 @@
+"""Pools in which released and current servers run together."""

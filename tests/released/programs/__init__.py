@@ -1,0 +1,1 @@
+"""Released clients with current servers, and current clients with released servers."""

@@ -1,0 +1,1 @@
+"""Rolling upgrades of real pools and sites while they hold seats."""

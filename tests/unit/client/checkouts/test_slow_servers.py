@@ -1,0 +1,109 @@
+"""A client gets the last free seats however slow the first server or the network is."""
+
+import pytest
+from unit.client.whole_pool import CAD, WholePool
+
+from licraft.client import NoSeatsAvailable
+from licraft.testing import run_virtual
+
+
+def last_seats(wait_s: float, takes_s: float = 0.0, way_s: float = 0.001) -> float:
+    """Check out all seats of a pool, and return the seconds that it took."""
+
+    async def run() -> float:
+        async with WholePool() as pool, pool.client() as client:
+            pool.line.takes_s, pool.line.way_s = takes_s, way_s
+            began_s = pool.now()
+            async with client.checkout("cad", CAD, wait_s) as seat:
+                took_s = pool.now() - began_s
+                await pool.advance(5)
+                assert pool.in_use() == {seat.id}
+                assert seat.valid
+            return took_s
+
+    return run_virtual(run())
+
+
+@pytest.mark.parametrize("wait_s", [0, 8, 300])
+@pytest.mark.parametrize("takes_s", [0.4, 0.8, 3.0])
+def test_slow_server_does_not_cause_a_denial_of_the_last_seats(takes_s, wait_s):
+    """The other one says that none are left: the slow one has just granted them to this program."""
+    assert last_seats(wait_s, takes_s) < takes_s + 0.1
+
+
+@pytest.mark.parametrize("wait_s", [0, 8])
+@pytest.mark.parametrize("round_trip_s", [0.3, 0.4, 0.8, 1.6])
+def test_distant_pool_grants_its_last_seats(round_trip_s, wait_s):
+    assert last_seats(wait_s, way_s=round_trip_s / 2) < 2.1 * round_trip_s
+
+
+@pytest.mark.parametrize("round_trip_s", [0.1, 0.64, 1.4])
+def test_distant_pool_grants_while_its_first_server_is_drained(round_trip_s):
+    """The other one was not connected yet when the first one was."""
+
+    async def run():
+        async with WholePool() as pool, pool.client() as client:
+            pool.line.way_s = round_trip_s / 2
+            await pool.server("alpha").admin.changes.drain("alpha", on=True)
+            await pool.advance(2)
+            assert (await client.checkout("cad")).server == "beta"
+
+    run_virtual(run())
+
+
+def test_a_server_that_hangs_delays_a_denial_by_one_read_timeout():
+    """The client asks it last from then on."""
+
+    async def run():
+        async with WholePool() as pool, pool.client() as holder, pool.client() as client:
+            seat = await holder.checkout("cad", CAD)
+            pool.line.takes_s = 1000.0
+            for count, wait_s, least_s, most_s in ((CAD + 1, 60, 4.0, 6.0), (1, 0, 0.0, 0.1)):
+                began_s = pool.now()
+                with pytest.raises(NoSeatsAvailable, match="of 4 seats are in use") as denied:
+                    await client.checkout("cad", count, wait_s)
+                assert least_s <= pool.now() - began_s <= most_s
+                assert (denied.value.feature, denied.value.count) == ("cad", count)
+                assert denied.value.deployed == CAD
+            pool.line.takes_s = 0.0
+            await seat.checkin()
+
+    run_virtual(run())
+
+
+def test_a_slow_server_gets_its_seats_back_though_it_is_away_for_a_while():
+    async def run():
+        async with WholePool() as pool, pool.client() as client:
+            pool.line.takes_s = 1.5
+            seat = await client.checkout("cad")
+            assert seat.server == "beta"
+            pool.line.takes_s, pool.line.cut = 0.0, True
+            await pool.advance(3)
+            assert len(pool.in_use()) == 2
+            pool.line.cut = False
+            await pool.advance(2)
+            assert pool.in_use() == {seat.id}
+
+    run_virtual(run())
+
+
+@pytest.mark.parametrize("has_asked", [False, True])
+def test_hanging_first_server_delays_neither_checkout_nor_checkin(has_asked):
+    """The command line may have asked it before the client does: then nobody waits for it again."""
+
+    async def run():
+        async with WholePool() as pool:
+            client = pool.client()
+            pool.line.takes_s = 1000.0
+            if has_asked:
+                client._granter.already_sent_to.append(pool.urls[0])
+            began_s = pool.now()
+            seat = await client.checkout("cad")
+            assert seat.server == "beta"
+            assert pool.now() - began_s < (0.1 if has_asked else 0.8)
+            began_s = pool.now()
+            await client.aclose()
+            assert pool.now() - began_s < 0.8
+            assert not pool.server("beta").grants.ledger.in_use["cad"]
+
+    run_virtual(run())
