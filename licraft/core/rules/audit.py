@@ -144,12 +144,7 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
         return {"clock": _format_pool_time(state)}
     feature = getattr(command, "feature", None)
     if feature is not None:
-        seats = state.table.features.get(feature)
-        names = [f.name for f in fields(seats) if f.name not in _UNAUDITED_FIELDS] if seats else []
-        values = {name: _format_value(getattr(seats, name)) for name in names}
-        if seats and state.version >= 4 and seats.has_unlimited_seats:
-            values |= dict.fromkeys(_SEAT_COUNT_FIELDS, "uncounted")
-        return {_WRITTEN_AS.get(name, name): value for name, value in values.items()}
+        return _describe_feature(state, feature)
     name = getattr(command, "server", None) or getattr(
         getattr(command, "member", None), "name", None
     )
@@ -158,6 +153,16 @@ def _describe_affected_state(state: PoolState, command: Command) -> dict[str, st
     if server is not None:
         found |= {"state": server.state_name, "drained": _format_value(server.drained)}
     return found
+
+
+def _describe_feature(state: PoolState, feature: str) -> dict[str, str]:
+    """Return the audited fields of a feature's seats, under their released names."""
+    seats = state.table.features.get(feature)
+    names = [f.name for f in fields(seats) if f.name not in _UNAUDITED_FIELDS] if seats else []
+    values = {name: _format_value(getattr(seats, name)) for name in names}
+    if seats and state.version >= 4 and seats.has_unlimited_seats:
+        values |= dict.fromkeys(_SEAT_COUNT_FIELDS, "uncounted")
+    return {_WRITTEN_AS.get(name, name): value for name, value in values.items()}
 
 
 def _describe_site(state: PoolState, name: str) -> dict[str, str]:

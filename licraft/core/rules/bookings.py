@@ -118,11 +118,7 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
     features = {name: count for name, count in features.items() if count}
     if not features or min(features.values()) < 0:
         return NO_EFFECT
-    lacking = {
-        name: count - before.get(name, 0)
-        for name, count in features.items()
-        if booking.is_held and count > before.get(name, 0)
-    }
+    lacking = _count_added_seats(before, features) if booking.is_held else {}
     coming = _requested_seats(command)
     if coming != lacking or len(coming) != len(command.checkouts):
         return NO_EFFECT  # A concurrent change was applied first.
@@ -134,7 +130,7 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
         return refused_outcome(DenialCode.NO_SEATS)
     if would_exceed_pool_held_limits(state, server, len(coming)):
         return refused_outcome(DenialCode.OVERLOADED)
-    if not booking.is_held and any(n > booking.features.get(f, 0) for f, n in features.items()):
+    if not booking.is_held and _count_added_seats(booking.features, features):
         _record_booking_scheduled_index(state, booking)
     booking.features = features
     record_activity(state, booking)
@@ -143,21 +139,39 @@ def change_booking(state: PoolState, command: ChangeBooking, events: list[Event]
     booking.until_s = until_s
     for name, part in parts.items():
         part.until_s = part.free_s = until_s
-        if name not in features:
-            free_held_seats(
-                state, booked_seats_id(command.job, name), HoldEndReason.RETURNED, events
-            )
-        elif part.product is not None and part.product.seats > features[name]:
-            part.product = part.product._replace(seats=features[name])
-            surplus = part.count - max(0, command.reduced_units.get(name, part.count))
-            count = max(0, min(surplus, part.idle_count))
-            shrink_held_seats(state, booked_seats_id(command.job, name), count, events)
-        elif part.product is None and part.count > features[name]:
-            shrink_held_seats(
-                state, booked_seats_id(command.job, name), part.count - features[name], events
-            )
+        _shrink_booked_seats(state, command, name, part, features.get(name, 0), events)
     _move_checkouts_to_booking(state, server, command, events)
     return DONE
+
+
+def _count_added_seats(before: dict[str, int], features: dict[str, int]) -> dict[str, int]:
+    """Return by how many seats each of `features` has grown."""
+    return {
+        name: count - before.get(name, 0)
+        for name, count in features.items()
+        if count > before.get(name, 0)
+    }
+
+
+def _shrink_booked_seats(
+    state: PoolState,
+    command: ChangeBooking,
+    name: str,
+    part: PoolHeldSeats,
+    seats: int,
+    events: list[Event],
+) -> None:
+    """Free what a booking holds of the feature or product `name` beyond `seats`."""
+    id = booked_seats_id(command.job, name)
+    if not seats:
+        free_held_seats(state, id, HoldEndReason.RETURNED, events)
+    elif part.product is not None and part.product.seats > seats:
+        part.product = part.product._replace(seats=seats)
+        surplus = part.count - max(0, command.reduced_units.get(name, part.count))
+        count = max(0, min(surplus, part.idle_count))
+        shrink_held_seats(state, id, count, events)
+    elif part.product is None and part.count > seats:
+        shrink_held_seats(state, id, part.count - seats, events)
 
 
 @rule_for(EndBooking)
@@ -211,9 +225,7 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
         return outcome
     seats.move_from_pool_held(command.count, server.name)
     kept.lent[command.id] = step
-    for other in state.servers.values():
-        if command.id in other.gone:  # Redirect this step's old tokens to the new server.
-            other.gone[command.id] = (server.name, state.index)
+    _redirect_step_tokens(state, command.id, server)
     record_checkout_move(state, command.id, None, server)
     events += (
         CheckoutMoved(
@@ -229,6 +241,13 @@ def lend_booked_seats(state: PoolState, command: LendBooked, events: list[Event]
         AllocationsChanged(seats.feature),
     )
     return CommandOutcome(CommandEffect.DONE, command.count)
+
+
+def _redirect_step_tokens(state: PoolState, id: str, server: ServerState) -> None:
+    """Redirect the old tokens of a job step to its new server."""
+    for other in state.servers.values():
+        if id in other.gone:
+            other.gone[id] = (server.name, state.index)
 
 
 def _is_claim_of(step: LendBooked, claim: TakeRight) -> bool:

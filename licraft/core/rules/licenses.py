@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
+from collections.abc import Iterable
 from dataclasses import replace
 
 from licraft.core.command_outcomes import (
@@ -138,15 +139,25 @@ def sync_seats_with_license(
         name in counted and seats.uncounted is not None for name, seats in features.items()
     ):
         begin_quota_recount(state)
+    _distribute_changed_seats(state, features, changed_features, events)
+    if state.version >= 4 and resized is None:
+        named_users.sync_lists_with_license(state)
+    events.append(LicenseChanged(state.license.sequence, resized))
+
+
+def _distribute_changed_seats(
+    state: PoolState,
+    features: dict[str, FeatureSeats],
+    changed_features: Iterable[str],
+    events: list[Event],
+) -> None:
+    """Announce the features whose seats have changed, and serve their open borrows."""
     for feature in changed_features:
         events.append(AllocationsChanged(feature))
         changed = features.get(feature)
         # There may be 5,000 features, and most have no seats to distribute.
         if changed is not None and (changed.pending or changed.changing or changed.above_target):
             seat_borrowing.distribute_available_seats(state, changed, events)
-    if state.version >= 4 and resized is None:
-        named_users.sync_lists_with_license(state)
-    events.append(LicenseChanged(state.license.sequence, resized))
 
 
 def _select_features(state: PoolState, names: frozenset[str]) -> PoolState:

@@ -203,15 +203,24 @@ def _add_claim_with_terms(state: PoolState, command: TakeRight, new: QuotaClaim)
     if is_proved and terms and (version := find_proved_version(state, feature, terms)) is not None:
         new, known = replace(new, version=version), known and replace(known, version=None)
     if known is not None:
-        if terms and _adds_signer(command, known):
-            known = replace(known, signer="")
-        rights.add_claim(id, replace(known, terms=(), proved_terms=()) if terms else known)
+        _restore_claim(state, command, known, has_new_terms=bool(terms))
     if not terms:
         return refused_outcome(DenialCode.NO_SEATS)
     rights.add_claim(
         id, replace(new, terms=() if is_booked else terms, proved_terms=terms if is_proved else ())
     )
     return DONE
+
+
+def _restore_claim(
+    state: PoolState, command: TakeRight, known: QuotaClaim, *, has_new_terms: bool
+) -> None:
+    """Put a checkout's earlier claim back, without its terms if it gets new ones."""
+    if has_new_terms and _adds_signer(command, known):
+        known = replace(known, signer="")
+    state.rights.add_claim(
+        command.id, replace(known, terms=(), proved_terms=()) if has_new_terms else known
+    )
 
 
 @rule_for(NoteRights)
@@ -231,32 +240,42 @@ def add_quota_claims_for_existing_checkouts(
             rights.add_claim(id, old.without_keys())
             new_keys = keys + (product.keys if product else ())
             freed += (key for key in old.all_keys if key not in new_keys)
-        seats = state.table.features.get(feature)
-        version = seats.uncounted if seats is not None else None
-        kept = state.kept.get(id) if state.version >= 4 else None
-        joins = product is not None and not count and _may_join(state, id, feature, product.group)
-        if product is not None and product.group and not joins:
-            product = replace(product, group="", is_share=False)
-        claim = QuotaClaim((command.server,), feature, count, keys, version, product=product)
-        if kept is not None:
-            if product is not None and kept.product is not None:
-                product = replace(product, seats=kept.product.seats)
-            claim = QuotaClaim(("",), kept.feature, kept.count, keys, version, product=product)
-        if id in terms_by_id:
-            key, proved = terms_by_id[id]
-            own = kept.count - count_booked_terms(state, kept) if kept else 0
-            terms: SeatsByTerms = ((key, rights.held.get(id, claim).count - own),)
-            claim = replace(claim, proved=proved, terms=terms, proved_terms=terms if proved else ())
-        if joins:
-            rights.add_member(id, claim)
-        elif kept is None or kept.count or (kept.product and not kept.written_off):
-            rights.add_claim(id, claim)
+        claim = QuotaClaim((command.server,), feature, count, keys, product=product)
+        _add_recounted_claim(state, id, claim, terms_by_id.get(id))
     if freed:
         events.append(QuotasChanged(tuple(freed)))
     if command.complete and command.server not in rights.noted:
         rights.noted = (*rights.noted, command.server)
         _finish_quota_recount_if_complete(state)
     return DONE
+
+
+def _add_recounted_claim(
+    state: PoolState, id: str, reported: QuotaClaim, reported_terms: tuple[str, bool] | None
+) -> None:
+    """Add a claim that a server has reported, with its terms' key and whether it is proved."""
+    rights, feature, count = state.rights, reported.feature, reported.count
+    keys, product = reported.keys, reported.product
+    seats = state.table.features.get(feature)
+    version = seats.uncounted if seats is not None else None
+    kept = state.kept.get(id) if state.version >= 4 else None
+    joins = product is not None and not count and _may_join(state, id, feature, product.group)
+    if product is not None and product.group and not joins:
+        product = replace(product, group="", is_share=False)
+    claim = replace(reported, version=version, product=product)
+    if kept is not None:
+        if product is not None and kept.product is not None:
+            product = replace(product, seats=kept.product.seats)
+        claim = QuotaClaim(("",), kept.feature, kept.count, keys, version, product=product)
+    if reported_terms is not None:
+        key, proved = reported_terms
+        own = kept.count - count_booked_terms(state, kept) if kept else 0
+        terms: SeatsByTerms = ((key, rights.held.get(id, claim).count - own),)
+        claim = replace(claim, proved=proved, terms=terms, proved_terms=terms if proved else ())
+    if joins:
+        rights.add_member(id, claim)
+    elif kept is None or kept.count or (kept.product and not kept.written_off):
+        rights.add_claim(id, claim)
 
 
 def _may_join(state: PoolState, id: str, feature: str, name: str) -> bool:

@@ -76,14 +76,7 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
     if saved.time_s > state.time_s:
         state.clock_s, state.taken_off_s = saved.clock_s, saved.taken_off_s
         state.jumps = saved.jumps
-    ttl_s, contacts = saved.ttl_s if saved.ttl_index else None, tuple(saved.contacts.items())
-    if state.version >= RestorePart.SINCE and ttl_s and ttl_s < LEASES_PER_TTL * state.lease_s:
-        ttl_s = None  # The new pool has a longer lease; the other settings still apply.
-    public, notices = (saved.public, saved.public_names), (saved.muted, saved.mail_to)
-    settings = SetPool(ttl_s, saved.shown_as, contacts, *public, *notices)
-    update_pool_settings(state, settings, events)
-    if state.version >= SetOldCa.SINCE:
-        set_old_ca_expiry(state, SetOldCa(saved.old_ca_expires), events)
+    _restore_settings(state, saved, events)
     state.restored = saved_s, state.time_s
     if state.version >= RestorePart.SINCE:
         state.ancestors = _select_ancestors(state, saved)
@@ -100,6 +93,18 @@ def restore_pool(state: PoolState, command: RestorePool, events: list[Event]) ->
         state.audit = saved.audit
     state.restore_index, state.restore_parts = state.index if parts else 0, parts
     return CommandOutcome(CommandEffect.DONE, state.index) if parts else DONE
+
+
+def _restore_settings(state: PoolState, saved: PoolState, events: list[Event]) -> None:
+    """Apply the pool-wide settings of a backup."""
+    ttl_s, contacts = saved.ttl_s if saved.ttl_index else None, tuple(saved.contacts.items())
+    if state.version >= RestorePart.SINCE and ttl_s and ttl_s < LEASES_PER_TTL * state.lease_s:
+        ttl_s = None  # The new pool has a longer lease; the other settings still apply.
+    public, notices = (saved.public, saved.public_names), (saved.muted, saved.mail_to)
+    settings = SetPool(ttl_s, saved.shown_as, contacts, *public, *notices)
+    update_pool_settings(state, settings, events)
+    if state.version >= SetOldCa.SINCE:
+        set_old_ca_expiry(state, SetOldCa(saved.old_ca_expires), events)
 
 
 @rule_for(RestorePart)

@@ -169,13 +169,26 @@ class CheckoutHandler:
         if is_plain and (response := self._grant_plain(id, request, client)) is not None:
             return 201, response
         way = way or request_own_seats(request)
-        if not isinstance(plan, GrantPlan) and not (plan.opens and request.wait):
+        return self._grant_or_queue(id, way, client, plan, options, term, request.wait)
+
+    def _grant_or_queue(
+        self,
+        id: str,
+        way: SeatRequest,
+        client: ClientIdentity,
+        plan: GrantPlan | Problem,
+        options: AdmissionOptions,
+        term: CheckoutTerm | None,
+        wait_s: float,
+    ) -> CheckoutResult | Awaitable[CheckoutResult]:
+        """Deny or grant a request that has left the fast path, or pass it to the slow path."""
+        if not isinstance(plan, GrantPlan) and not (plan.opens and wait_s):
             return self._deny(way, plan)
         if (response := self._grant_at_once(id, way, client, plan, options, term)) is not None:
             return 201, response
         way = msgspec.structs.replace(way, id=id)
         return self._acquire_single_feature(
-            AcquireRequest([way], client, request.wait, options=options, term=term)
+            AcquireRequest([way], client, wait_s, options=options, term=term)
         )
 
     def _grant_plain(

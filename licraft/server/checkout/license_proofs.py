@@ -406,42 +406,9 @@ class ProofIssuer:
         proved: list[ProvedSeats] = []
         codes = _DeliveredCodes()
         for token, row in zip(request.tokens, response.results, strict=True):
-            if row.ttl is None:
-                continue
-            checkout = self._find_locally_renewed(row)
-            if checkout is None:
-                fields = self._find_provable_remote_checkout(request, token, row)
-            else:
-                fields = decode_trusted_token(checkout.token)
-                self._remember_first_nonce(checkout, nonce)
-            if fields is None:
-                continue
-            wanted = CodeFilter(fields.needs or None, (), vendors)
-            is_new = row.status == "converted"
-            group = self._find_seat_code(row.id, wanted, fields)
-            if group is None and checkout is not None:
-                self._propose_claim_if_room(checkout, nonce)
-            terms = group.terms if group else parse_terms(self._codes.terms_of(row.id, fields))
-            row.ttl = _limit_ttl(row.ttl, terms.max_ttl)
-            shown: CodeGroup | LicensedPrice | None = group
-            if fields.product is not None:
-                price = self._find_price(row.id, wanted, fields, may_succeed=not is_new)
-                row.ttl = _limit_ttl(row.ttl, price.code.max_ttl if price else None)
-                row.ttl = self._limit_ttl_by_group(row.ttl, fields)
-                shown = price if group else None
-            if is_forwarded or (is_new and shown is None and fields.product is not None):
-                continue
-            signature = ""
-            if shown is not None and version >= 3:
-                row.license_code = codes.add(shown.code)
-                signature = shown.code_signature
-            before = self._grants.token_issuer.verify(token) if row.status == "converted" else None
-            asked, ttl_ms = before.id if before is not None else row.id, round(row.ttl * 1000)
-            seats = ProvedSeats(asked, row.status, row.id, *fields.requested, ttl_ms, signature)
-            if fields.product is not None and shown and group and self._shows_units(nonce):
-                row.units_license_code = codes.add(group.code)
-                seats = add_payment(seats, group.code_signature, 0)
-            proved.append(seats)
+            seats = self._prove_renewal(request, token, row, codes, vendors, version, is_forwarded)
+            if seats is not None:
+                proved.append(seats)
         # A response that renews nothing, such as the first one of a failover, has nothing to prove.
         # Clients of the earlier formats were promised a signature on every response.
         if proved or (version < 3 and not is_forwarded):
@@ -449,6 +416,61 @@ class ProofIssuer:
             response.proof.codes = list(codes.positions) or None
             for code in codes.codes:
                 self._signer.add_renewal(response.proof, nonce, code)
+
+    def _prove_renewal(
+        self,
+        request: HeartbeatRequest,
+        token: str,
+        row: HeartbeatResult,
+        codes: _DeliveredCodes,
+        vendors: tuple[str, ...],
+        version: int,
+        is_forwarded: bool,
+    ) -> ProvedSeats | None:
+        """Limit one renewal's TTL by its license codes, and return its entry in the proof."""
+        nonce = request.nonce or ""
+        if row.ttl is None:
+            return None
+        checkout = self._find_locally_renewed(row)
+        if checkout is None:
+            fields = self._find_provable_remote_checkout(request, token, row)
+        else:
+            fields = decode_trusted_token(checkout.token)
+            self._remember_first_nonce(checkout, nonce)
+        if fields is None:
+            return None
+        wanted = CodeFilter(fields.needs or None, (), vendors)
+        is_new = row.status == "converted"
+        group = self._find_seat_code(row.id, wanted, fields)
+        if group is None and checkout is not None:
+            self._propose_claim_if_room(checkout, nonce)
+        terms = group.terms if group else parse_terms(self._codes.terms_of(row.id, fields))
+        row.ttl = _limit_ttl(row.ttl, terms.max_ttl)
+        shown: CodeGroup | LicensedPrice | None = group
+        if fields.product is not None:
+            price = self._find_price(row.id, wanted, fields, may_succeed=not is_new)
+            row.ttl = _limit_ttl(row.ttl, price.code.max_ttl if price else None)
+            row.ttl = self._limit_ttl_by_group(row.ttl, fields)
+            shown = price if group else None
+        if is_forwarded or (is_new and shown is None and fields.product is not None):
+            return None
+        signature = ""
+        if shown is not None and version >= 3:
+            row.license_code = codes.add(shown.code)
+            signature = shown.code_signature
+        seats = self._describe_renewal(token, row, fields, row.ttl, signature)
+        if fields.product is not None and shown and group and self._shows_units(nonce):
+            row.units_license_code = codes.add(group.code)
+            seats = add_payment(seats, group.code_signature, 0)
+        return seats
+
+    def _describe_renewal(
+        self, token: str, row: HeartbeatResult, fields: TokenFields, ttl_s: float, signature: str
+    ) -> ProvedSeats:
+        """Return what a proof states about one renewed checkout."""
+        before = self._grants.token_issuer.verify(token) if row.status == "converted" else None
+        asked, ttl_ms = before.id if before is not None else row.id, round(ttl_s * 1000)
+        return ProvedSeats(asked, row.status, row.id, *fields.requested, ttl_ms, signature)
 
     def _find_locally_renewed(self, row: HeartbeatResult) -> LedgerCheckout | None:
         """Return the checkout of a heartbeat result, unless it failed or a peer renewed it."""

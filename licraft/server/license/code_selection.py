@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from typing import Protocol
@@ -159,6 +159,19 @@ class CodeSelector:
         needs_claim |= bool(wanted.offline_s) and (provable is not None or feature in terms.modes)
         if not groups or self._replicated.state.version < COUNTING_MIN_VERSION:
             return CodeSelection(groups, provable, None, bool(provable and provable.needs_counting))
+        demand = self._build_terms_demand(feature, wanted, groups, provable)
+        return CodeSelection(groups, provable, demand, needs_claim)
+
+    def _build_terms_demand(
+        self,
+        feature: str,
+        wanted: CodeFilter,
+        groups: Sequence[CodeGroup],
+        provable: ProvableSeats | None,
+    ) -> TermsDemand:
+        """Return the part of a quota claim that counts seats under the terms of `groups`."""
+        licensed = self._licenses.terms.groups(feature)
+        offered = licensed if provable is None else provable.groups
         # A code that the customer signed may have superseded the vendor's.
         seats = {key: group.seats for key, group in licensed.items()}
         seats |= {key: max(group.seats, seats.get(key, 0)) for key, group in offered.items()}
@@ -174,7 +187,7 @@ class CodeSelector:
             foreign = self._list_foreign_seats(feature, provable)
             name += signer if foreign else ""
             demand = replace(demand, name=name, signer=signer, foreign=foreign)
-        return CodeSelection(groups, provable, demand, needs_claim)
+        return demand
 
     def _list_foreign_seats(self, feature: str, provable: ProvableSeats) -> SeatsByTerms:
         """Return the bound seats of other keys, unless they have replaced any provable ones."""

@@ -151,6 +151,10 @@ class LicensedTerms:
         """The products that each counted feature pays for."""
         self.paid_modes: set[str] = set()
         """The counted features that pay for a product whose seats linger."""
+        self._index_products()
+
+    def _index_products(self) -> None:
+        """Fill in `products` and `paid_modes` from the valid prices."""
         for product, codes in self.prices.items():
             for feature in {code.price.paid_with for code in codes if code.price}:
                 self.products.setdefault(feature, []).append(product)

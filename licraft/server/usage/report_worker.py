@@ -35,7 +35,7 @@ from licraft.reports.site_usage import (
 )
 from licraft.reports.usage_report_builder import UsageReportBuilder
 from licraft.reports.usage_summary import UsageSummaryBuilder
-from licraft.schema.usage_report import OWN_USAGE, SiteUsage, UseSheet
+from licraft.schema.usage_report import OWN_USAGE, SiteUsage, SiteUsageLog, UseSheet
 from licraft.server.usage.held_checkouts import collect_held_checkouts
 from licraft.server.usage.log_files import read_time_range
 from licraft.server.usage.log_parts import load_or_build_summary, read_log_parts
@@ -80,26 +80,31 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
         return found
 
     period = ReportPeriod(max(begin, begun), end, zone)
+    denied = period
+    if day := days.denials_of:
+        denied = ReportPeriod(max(start_of_day(day, zone), begun), period_end(day, now, zone), zone)
+    _fill_report(found, job, period, sites, begin, denied, on_progress)
+    return found
+
+
+def _fill_report(
+    found: UseSheet,
+    job: ReportJob,
+    period: ReportPeriod,
+    sites: list[SiteUsageLog],
+    begin: datetime,
+    denied: ReportPeriod,
+    on_progress: Callable[[float], None],
+) -> None:
+    """Add the usage of `period` to a report, and the denials of the period `denied`."""
+    days = job.days
     has_own, by_site = days.site in ("", OWN_USAGE), bool(sites) and not days.site
     sites = [site for site in sites if days.site in ("", site.site)]
     held = collect_held_checkouts(job.listed, job.offline) if job.listed and has_own else None
     usage = UsageReportBuilder(period, group_by=attrgetter("site") if by_site else None, held=held)
     for counted, products in job.products.items():
         usage.tables.products[counted].update(products)
-    denied = period
-    if day := days.denials_of:
-        denied = ReportPeriod(max(start_of_day(day, zone), begun), period_end(day, now, zone), zone)
-    log, begin_s, done = UsageLogReader(), period.begin.timestamp(), 0.0
-    since = format_timestamp(begin.timestamp())
-    for reached_s in chain(
-        replay_log(read_log_parts(folder, since) if has_own else (), log, usage),
-        replay_sites(
-            sites, lambda name: read_log_parts(folder / SITES / name, since), period, log, usage
-        ),
-    ):
-        done = max(done, (reached_s - begin_s) / max(job.now_s - begin_s, 1.0))
-        on_progress(done)
-    usage.process_events(log.read([job.licenses]))
+    log = _replay_logs(job, usage, period, sites, begin, on_progress)
     if job.parent or days.site:
         found.is_partial = True
         report = usage.build_report("", None, log.damaged, has_license=False)
@@ -122,7 +127,30 @@ def compute_report(job: ReportJob, on_progress: Callable[[float], None]) -> UseS
     if any(use.products for use in report.features):
         found.products_csv = render_product_csv(report)
     found.denials = build_denial_report(usage.tables, denied) if denied.begin < denied.end else None
-    return found
+
+
+def _replay_logs(
+    job: ReportJob,
+    usage: UsageReportBuilder,
+    period: ReportPeriod,
+    sites: list[SiteUsageLog],
+    begin: datetime,
+    on_progress: Callable[[float], None],
+) -> UsageLogReader:
+    """Pass the logs of the pool and its sites to `usage`, and return their reader."""
+    folder, has_own = Path(job.folder), job.days.site in ("", OWN_USAGE)
+    log, begin_s, done = UsageLogReader(), period.begin.timestamp(), 0.0
+    since = format_timestamp(begin.timestamp())
+    for reached_s in chain(
+        replay_log(read_log_parts(folder, since) if has_own else (), log, usage),
+        replay_sites(
+            sites, lambda name: read_log_parts(folder / SITES / name, since), period, log, usage
+        ),
+    ):
+        done = max(done, (reached_s - begin_s) / max(job.now_s - begin_s, 1.0))
+        on_progress(done)
+    usage.process_events(log.read([job.licenses]))
+    return log
 
 
 def _print_progress(done: float) -> None:

@@ -47,6 +47,14 @@ def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None
     usage = meter.measure(now, job.licensed, job.places)
     if now < month_end:
         usage.gaps.insert(0, make_gap("month_not_finished", now, month_end))
+    _add_pool_gaps(usage, job, begin, end, now)
+    return usage
+
+
+def _add_pool_gaps(
+    usage: MonthlyUsage, job: StatementJob, begin: datetime, end: datetime, now: datetime
+) -> None:
+    """Declare unreachable servers and restores, and replace unselected features by a gap."""
     if job.unreachable:
         usage.gaps.append(make_gap("server_unreachable", now, now, len(job.unreachable)))
     for times in job.restores:
@@ -57,7 +65,6 @@ def compute_monthly_usage(job: StatementJob, on_progress: Callable[[float], None
         if omitted := sum(use.feature not in job.features for use in usage.features):
             usage.gaps.append(make_gap("features_omitted", begin, end, omitted))
         usage.features = [use for use in usage.features if use.feature in job.features]
-    return usage
 
 
 def _add_site(

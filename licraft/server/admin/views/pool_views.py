@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Container
 from dataclasses import asdict
 from datetime import date
 from operator import itemgetter
@@ -56,7 +56,12 @@ from licraft.server.license.leased_seats import LeasedSeats
 from licraft.server.license.manager import LicenseManager
 from licraft.server.license.terms import COUNTING_MIN_VERSION
 from licraft.server.seats.grants import GrantManager
-from licraft.server.seats.ledger_messages import LIST_LIMIT, CheckoutQuery, ReportedCheckout
+from licraft.server.seats.ledger_messages import (
+    LIST_LIMIT,
+    CheckoutQuery,
+    CheckoutQueryResult,
+    ReportedCheckout,
+)
 from licraft.server.seats.ledger_sync import LedgerSync
 from licraft.server.seats.pool_use import list_use
 from licraft.server.seats.queue_statistics import (
@@ -127,31 +132,7 @@ class PoolViews:
         # An isolated server remembers a leader that may no longer be the leader.
         in_touch = status.leader == status.server or status.leader in status.connected
         leader = status.leader if in_touch else None
-        features = state.table.features.values()
-        unlimited = [seats for seats in features if seats.has_unlimited_seats]
-        counted = [s for s in features if not s.has_unlimited_seats] if unlimited else features
-        servers = [
-            ServerView(
-                name=server.name,
-                role="leader" if server.name == leader else "follower",
-                state=server.state_name,
-                url=server.api,
-                incarnation=server.starts,
-                lease_remaining=round(self._lease.lease_remaining_s(), 3)
-                if server.name == self._context.name
-                else None,
-                in_use=sum(self._grants.in_use(server.name).values()),
-                allocated=sum(seats.allocations.get(server.name, 0) for seats in counted)
-                + self._count_unlimited_seats_held(server, unlimited),
-                peer=server.peer,
-                heard=server.name == self._context.name or server.name in status.connected,
-                healthy=server.is_healthy,
-                generation=server.generation,
-                witness=server.witness,
-                uncounted=not server.drained and any(seats.is_unlimited for seats in unlimited),
-            )
-            for server in state.servers.values()
-        ]
+        servers = self._build_server_views(leader, status.connected)
         trouble, advice = self._trouble.current_alerts(), self._trouble.current_advice()
         return PoolView(
             pool=state.pool or self._context.config.pool,
@@ -190,6 +171,37 @@ class PoolViews:
             site=state.uplink.connection.site if state.uplink else UNSET,
             parent=state.uplink.connection.parent if state.uplink else UNSET,
         )
+
+    def _build_server_views(
+        self, leader: str | None, connected: Container[str]
+    ) -> list[ServerView]:
+        """Describe each server. `connected` has the peers that this server can reach."""
+        state = self._context.state
+        features = state.table.features.values()
+        unlimited = [seats for seats in features if seats.has_unlimited_seats]
+        counted = [s for s in features if not s.has_unlimited_seats] if unlimited else features
+        return [
+            ServerView(
+                name=server.name,
+                role="leader" if server.name == leader else "follower",
+                state=server.state_name,
+                url=server.api,
+                incarnation=server.starts,
+                lease_remaining=round(self._lease.lease_remaining_s(), 3)
+                if server.name == self._context.name
+                else None,
+                in_use=sum(self._grants.in_use(server.name).values()),
+                allocated=sum(seats.allocations.get(server.name, 0) for seats in counted)
+                + self._count_unlimited_seats_held(server, unlimited),
+                peer=server.peer,
+                heard=server.name == self._context.name or server.name in connected,
+                healthy=server.is_healthy,
+                generation=server.generation,
+                witness=server.witness,
+                uncounted=not server.drained and any(seats.is_unlimited for seats in unlimited),
+            )
+            for server in state.servers.values()
+        ]
 
     def _count_unlimited_seats_held(self, server: ServerState, features: list[FeatureSeats]) -> int:
         """Return the seats of uncounted features that a server's clients hold.
@@ -431,16 +443,7 @@ class PoolViews:
         )
         lines: list[tuple[float, AuthorizationView]] = []
         for name, part in zip(names, parts, strict=True):
-            for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
-                lines += [
-                    (line.granted_at_s, _build_checkout_view(name, line, self._context.state))
-                    for line in part.checkouts[start : start + _LINES_AT_ONCE]
-                    # Servers of older releases do not apply the filter.
-                    if wanted.matches_client(line.client)
-                    and (not silent_s or line.heard_at_s <= (part.as_of_s or 0) - silent_s)
-                    and line.granted_at_s >= from_s
-                ]
-                await asyncio.sleep(0)  # Yield so that checkouts are not delayed.
+            lines += await self._build_checkout_views(name, part, wanted)
         if limit:
             lines.sort(key=itemgetter(0))
         listed = lines[:most]
@@ -458,6 +461,24 @@ class PoolViews:
             total=len(lines) + sum(left_out) if all(n > 0 for n in left_out) else UNSET,
             next=repr(listed[-1][0]) if goes_on else UNSET,
         )
+
+    async def _build_checkout_views(
+        self, name: str, part: CheckoutQueryResult, wanted: CheckoutQuery
+    ) -> list[tuple[float, AuthorizationView]]:
+        """Return the grant time and view of each matching checkout that a server has reported."""
+        silent_s, from_s = wanted.silent_s, wanted.from_s
+        lines: list[tuple[float, AuthorizationView]] = []
+        for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
+            lines += [
+                (line.granted_at_s, _build_checkout_view(name, line, self._context.state))
+                for line in part.checkouts[start : start + _LINES_AT_ONCE]
+                # Servers of older releases do not apply the filter.
+                if wanted.matches_client(line.client)
+                and (not silent_s or line.heard_at_s <= (part.as_of_s or 0) - silent_s)
+                and line.granted_at_s >= from_s
+            ]
+            await asyncio.sleep(0)  # Yield so that checkouts are not delayed.
+        return lines
 
     # -- license and audit -----------------------------------------------------------------
 

@@ -38,7 +38,12 @@ from licraft.server.checkout.quotas.job_steps import JobStepManager
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.checkout.quotas.shared_claims import NO_EXTENSION
 from licraft.server.consensus.replicated_state import ReplicatedState
-from licraft.server.license.code_selection import CodeRequest, CodeSelector, filter_for_request
+from licraft.server.license.code_selection import (
+    CodeFilter,
+    CodeRequest,
+    CodeSelector,
+    filter_for_request,
+)
 from licraft.server.license.manager import LicenseManager
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.reusable_seat_offers import UNADVERTISED, SeatOffer
@@ -429,13 +434,7 @@ class AdmissionController:
         if (lost := options.lost) is not None:
             key, is_proved = self.codes.terms_of(claim_id, lost), lost.is_proved
         elif wants_proof or feature in self._licenses.terms.different_options:
-            selection = (
-                self.codes.select_for_request(request if product else request.asked)
-                if wanted is None
-                else self.codes.select(feature, wanted)
-            )
-            key = (claim_id and self.codes.terms_of(claim_id)) or selection.best_key
-            is_proved = selection.provable is not None
+            key, is_proved = self._select_terms(request, wanted, claim_id)
         seats = self._replicated.state.table.features[feature]
         mark = None
         if self._modes.find_profile(feature).has_modes or (lost is not None and lost.sharer):
@@ -448,6 +447,18 @@ class AdmissionController:
         if seats.uncounted is not None and not (needs or product or lost):
             needs = seats.versions[0][0]  # The recount must not take it for an earlier checkout.
         return TokenDetails(project, display, needs, term, key, is_proved, product, mark)
+
+    def _select_terms(
+        self, request: SeatRequest, wanted: CodeFilter | None, claim_id: str
+    ) -> tuple[str, bool]:
+        """Return the key of a new checkout's license terms, and whether it gets a proof."""
+        selection = (
+            self.codes.select_for_request(request if request.product else request.asked)
+            if wanted is None
+            else self.codes.select(request.feature, wanted)
+        )
+        key = (claim_id and self.codes.terms_of(claim_id)) or selection.best_key
+        return key, selection.provable is not None
 
     def build_denial(self, code: DenialCode, request: SeatRequest) -> Problem:
         """Build the denial for a request that was admitted but could not be given seats."""

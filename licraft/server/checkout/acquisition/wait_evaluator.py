@@ -210,6 +210,13 @@ class WaitEvaluator:
                 waiting = self._build_wait_condition(attempt, plans, whole, quota_check)
                 seats = plan.takeover.seats
                 return replace(waiting, taken_over=seats) if 0 < seats < whole.count else waiting
+        return self._build_seat_condition(attempt, plans, checks)
+
+    def _build_seat_condition(
+        self, attempt: AcquireAttempt, plans: GrantPlans, checks: dict[str, QuotaCheckResult]
+    ) -> WaitCondition | None:
+        """Choose the feature in whose queue a request waits, given that no quota blocks it."""
+        waiter = attempt.waiter
         needed = list_needed_seats(plans)
         if not needed:
             return None

@@ -326,19 +326,29 @@ class Pricing:
             structs.replace(self._build_request(asked, each, False), booking=job) for each in prices
         ]
         if booked is not None and booked.product is not None:
-            paid = find_current_price(
-                self._licenses.terms.licensed_prices(asked.feature), booked.feature, booked.product
-            )
-            steps = [step for step in steps if step.feature == booked.feature]
-            if asked.count <= booked.product.seats:  # Otherwise, the booking denies it.
-                steps = [step for step in steps if step.count <= booked.count]
-            same = [step for step in steps if paid and step.price and step.price.key == paid.key]
-            others = [step for step in steps if step not in same]
-            return same + others if state.version >= admission.SINCE else same
+            return self._select_booked_prices(asked, steps, booked, booked.product)
         if self._is_booked(asked):  # It has not begun, and the step waits in some feature's queue.
             has_own = asked.feature in state.table.features or not steps
             return [request_own_seats(asked)] if has_own else steps[:1]
         return [step for step in steps if self._has_booked_units(step, job)]
+
+    def _select_booked_prices(
+        self,
+        asked: CheckoutRequest,
+        steps: list[SeatRequest],
+        booked: PoolHeldSeats,
+        product: Product,
+    ) -> list[SeatRequest]:
+        """Return the `steps` that a booked product can pay for, with the booked price first."""
+        paid = find_current_price(
+            self._licenses.terms.licensed_prices(asked.feature), booked.feature, product
+        )
+        steps = [step for step in steps if step.feature == booked.feature]
+        if asked.count <= product.seats:  # Otherwise, the booking denies it.
+            steps = [step for step in steps if step.count <= booked.count]
+        same = [step for step in steps if paid and step.price and step.price.key == paid.key]
+        others = [step for step in steps if step not in same]
+        return same + others if self._state.version >= admission.SINCE else same
 
     def _has_booked_units(self, step: SeatRequest, job: str) -> bool:
         booked = self._state.kept.get(booked_seats_id(job, step.feature))

@@ -114,24 +114,38 @@ class QuotaChecker:
                 blocker = name, quota.needed, may_pass
                 names = (name,) if _can_ever_fit(quota, demand) else ()
                 return QuotaCheckResult(names, blocker, _wait_reason(quota), quota.kind in _CAPS)
-        for name, quota in quotas.items():
+        for name in quotas:
             if not self._quota_waiters.has_waiters(name):
                 continue
-            seats, largest = (
-                quota.needed,
-                quota.room if may_pass else _largest_waiter(quota, demand),
-            )
-            if seats > 0 and seats + self._seats_ahead(name, order, largest) > quota.room:
-                # The earlier request may turn out to be blocked, so keep this request's position on
-                # its other quotas.
-                kept = [each for each in quotas if each != name and each in awaited]
-                return QuotaCheckResult(
-                    (name, *kept), (name, seats, may_pass, *kept), is_at_cap=quota.kind in _CAPS
-                )
+            blocked = self._check_earlier_waiters(name, quotas, demand, order, awaited, may_pass)
+            if blocked is not None:
+                return blocked
         if reserved is None or (reserved.needed <= 0 and not reserved.is_short):
             return QuotaCheckResult(tuple(quotas))
         result = self._check_reservations(request, reserved, demand, order, overtakes=overtakes)
         return result if result.blocker else QuotaCheckResult((*quotas, *result.quotas))
+
+    def _check_earlier_waiters(
+        self,
+        name: str,
+        quotas: dict[str, Quota],
+        demand: QuotaDemand,
+        order: QueueOrder,
+        awaited: Collection[str],
+        may_pass: bool,
+    ) -> QuotaCheckResult | None:
+        """Return a blocking result if earlier requests need the rest of the quota `name`."""
+        quota = quotas[name]
+        seats = quota.needed
+        largest = quota.room if may_pass else _largest_waiter(quota, demand)
+        if seats > 0 and seats + self._seats_ahead(name, order, largest) > quota.room:
+            # The earlier request may turn out to be blocked, so keep this request's position on
+            # its other quotas.
+            kept = [each for each in quotas if each != name and each in awaited]
+            return QuotaCheckResult(
+                (name, *kept), (name, seats, may_pass, *kept), is_at_cap=quota.kind in _CAPS
+            )
+        return None
 
     def has_earlier_waiter(self, quota_check: QuotaCheckResult, order: QueueOrder) -> bool:
         """Return whether an earlier request is waiting on any of the checked quotas."""

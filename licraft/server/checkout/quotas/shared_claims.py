@@ -125,6 +125,12 @@ class SharedClaims:
                 return None
         groups = self._codes.select(feature, wanted).groups
         alike = tuple(group.key for group in groups if group.code.program_options == options)
+        return self._plan_claim_for_terms(seat, wanted, user, alike)
+
+    def _plan_claim_for_terms(
+        self, seat: LedgerCheckout, wanted: CodeFilter, user: str, alike: tuple[str, ...]
+    ) -> QuotaDemand | None:
+        """Return the claim that moves a seat to one of the terms in `alike`, if it fits."""
         request = structs.replace(_request_for(seat, wanted.version), client=ClientInfo(user=user))
         demand = self._claimer.required_claim(request, wanted)
         if demand is not None and demand.terms is not None:
