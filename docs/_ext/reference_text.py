@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import ast
 import inspect
-import itertools
 import json
 import re
 import sys
@@ -31,6 +30,7 @@ from licraft.cli.legacy_names import OLD_COMMANDS, OLD_OPTIONS
 from licraft.cli.main import HELP_SECTIONS, cli
 from licraft.config.loading import ENV_NAMES_BY_KEY
 from licraft.config.settings import ConfigSection, Settings
+from licraft.util.field_docstrings import read_field_docstrings
 
 COMMAND_LIST = Path(__file__).parents[1] / "reference/command-list.rst"
 
@@ -168,12 +168,7 @@ def list_config_keys(
 def _read_field_docstrings(section: type) -> dict[str, str]:
     if section is ConfigSection:
         return {}
-    body = ast.parse(inspect.getsource(section)).body[0].body
-    return _read_field_docstrings(section.__base__) | {
-        field.target.id: " ".join(below.value.value.split())
-        for field, below in itertools.pairwise(body)
-        if isinstance(field, ast.AnnAssign) and isinstance(below, ast.Expr)
-    }
+    return _read_field_docstrings(section.__base__) | read_field_docstrings(section)
 
 
 def _default(name: str, field: FieldInfo) -> str:
@@ -311,7 +306,7 @@ def describe_schemas() -> Iterator[str]:
             if field not in schema.get("required", ()):
                 default = about.get("default")
                 kind += f", default `{json.dumps(default)}`" if default else ", optional"
-            yield f"* `{field}`: {about['description']}. Type: {kind}."
+            yield f"* `{field}`: {about['description']} Type: {kind}."
 
 
 # Metrics

@@ -21,27 +21,42 @@ class SeatCounts:
     kind: str = "seats"
     """What the license limits: seats, units, places (only named users) or nothing."""
     unit: str = SEAT
+    """What the numbers count, except for the places: seat or unit."""
     total: int | None = 0
-    """The seats in service, or None if they are uncounted."""
+    """The seats in service; null if they are uncounted."""
     online: int = 0
+    """The seats that are checked out at servers."""
     lingering: int = 0
-    """A part of `online`."""
+    """The part of `online` that is kept for its last user after a checkin."""
     leveled: int = 0
+    """The units that groups of leveled checkouts hold."""
     offline: int = 0
+    """The seats that are checked out for offline use."""
     booked: int = 0
-    """Without the seats that job steps have checked out, which are `online`."""
+    """The booked seats that no job step is using."""
     at_sites: int = 0
+    """The seats that are leased to sites."""
     in_use_at_sites: int = 0
+    """The part of `at_sites` that the sites last reported in use."""
     reserved: int = 0
+    """The unused seats that the policy reserves."""
     held_for_down: int = 0
+    """Further unused seats that are held for the clients of down servers."""
     held_for_queue: int = 0
+    """Further unused seats that go to waiting requests first."""
     places: int | None = None
+    """The places for named users; null if anyone may use the feature."""
     places_assigned: int = 0
+    """The places that are taken."""
     # `add_up` sets these and `kind`. They are fields so that clients in any language get them.
     in_use: int = 0
+    """The sum of `online`, `leveled`, `offline` and `in_use_at_sites`."""
     taken: int = 0
+    """The sum of `online`, `leveled`, `offline`, `booked` and `at_sites`."""
     available: int | None = 0
+    """The seats that anyone could get now; null if there is no limit."""
     is_full: bool = False
+    """Whether the license is valid, but no seat or no place is available."""
 
     def add_up(
         self, *, is_valid: bool = True, is_over: bool = False, down: int = 0, wanted: int = 0

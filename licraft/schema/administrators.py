@@ -16,7 +16,9 @@ class AdministratorRequest(Struct, forbid_unknown_fields=True):
     """Request body of `POST /v1/administrators`: the name and role of a new administrator."""
 
     name: AdministratorName
+    """The person's name."""
     role: _Role
+    """Either reads or administers."""
 
 
 class AdministratorToken(Struct):
@@ -26,32 +28,41 @@ class AdministratorToken(Struct):
     """
 
     name: str
+    """The person's name."""
     role: str
+    """Either reads or administers."""
     token: str
+    """The access token; it cannot be retrieved again."""
 
 
 class AdministratorView(Struct):
     """An administrator who has a personal token."""
 
     name: str
+    """The person's name."""
     role: str
+    """Either reads or administers."""
     since: str
+    """When the token was created."""
 
 
 class AdministratorList(Struct):
     """Response of `GET /v1/administrators`: all administrators, sorted by name."""
 
     administrators: list[AdministratorView]
+    """The people who have personal access tokens."""
 
 
 class Me(Struct):
-    """Response of `GET /v1/me`: the caller's role and name, and the caller's read permissions.
-
-    `sees` is true if the caller may view seats, and `sees_names` if the caller may also view names.
-    """
+    """Response of `GET /v1/me`: the caller's role and name, and the caller's read permissions."""
 
     role: str
+    """One of guest (no token), client, reads or administers."""
     name: str
+    """The name of the token's owner; empty for the pool's shared tokens."""
     sees: bool
+    """Whether the caller may see seat usage."""
     sees_names: bool
+    """Whether the caller may see user and host names."""
     contact: str
+    """Whom users should contact, as entered by an administrator; may be empty."""

@@ -11,8 +11,11 @@ class AuditValue(Struct, frozen=True, omit_defaults=True):
     """One value of the pool's state, before or after a change."""
 
     name: str
+    """The name of the value."""
     value: str = ""
+    """The value; empty if there is none."""
     feature: str = ""
+    """The feature that the value belongs to, if any."""
 
 
 class AuditChange(Struct, frozen=True, omit_defaults=True):
@@ -22,44 +25,61 @@ class AuditChange(Struct, frozen=True, omit_defaults=True):
     """
 
     action: str = ""
+    """The command, such as drain or install_license."""
     params: dict[str, str] = {}
+    """The arguments of the command, by name."""
     user: str = ""
+    """The administrator's name, if it is known."""
     role: str = ""
+    """Either admin or client, if a shared token was used."""
     effect: str = ""
+    """The outcome of the command, such as done or refused."""
     code: str = ""
+    """The error code, if the change was refused."""
     before: list[AuditValue] = []
+    """The state before the change."""
     after: list[AuditValue] = []
+    """The state after the change."""
 
 
 class AuditLine(Struct, frozen=True):
-    """One record of the audit log, describing a change made by an administrator.
-
-    `time` is the median of the servers' wall clocks.
-    """
+    """One record of the audit log, describing a change made by an administrator."""
 
     number: int
+    """The sequence number of the audit record."""
     index: int
+    """The log index of the change."""
     time: str
+    """When the change was made, in UTC: the median of the servers' wall clocks."""
     who: str
+    """Who made the change: the token's role and fingerprint, and a name."""
     where: str
+    """The address from which the change was made."""
     what: str
+    """A description of the change."""
     before: str
+    """The state before the change."""
     after: str
+    """The state after the change."""
     outcome: str
+    """The outcome of the change."""
     previous: str
+    """The SHA-256 of the previous record."""
     sha256: str
+    """The SHA-256 of this record, in hexadecimal."""
     change: AuditChange | None = None
+    """The structured form of an audit record."""
 
 
 class AuditView(Struct):
-    """Response of `GET /v1/audit`: the requested audit records.
-
-    It also gives the total number of records and the hash of the last one.
-    """
+    """Response of `GET /v1/audit`: the requested audit records."""
 
     count: int
+    """The total number of audit records."""
     sha256: str
+    """The SHA-256 of the last record, in hexadecimal."""
     records: list[AuditLine]
+    """The audit records of changes by administrators."""
 
 
 _ACTION = re.compile(r"[a-z ]+?(?= \w+=|\Z)")

@@ -25,15 +25,22 @@ class BookingRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """
 
     id: RequestId
+    """The name of the job."""
     features: Annotated[
         dict[Name, Annotated[int, Meta(ge=1, le=MAX_COUNT)]],
         Meta(min_length=1, max_length=MAX_FEATURES),
     ]
+    """The number of seats, by feature."""
     seconds: Annotated[float, Meta(ge=1, le=MAX_TIME_S)] = USUAL_S
+    """The duration of the booking, after which the pool frees the seats."""
     begins: Moment | None = field(default=None, name="from")
+    """The start by the pool clock, as 2026-12-24T09:00:00Z; null for immediately."""
     wait: Annotated[float, Meta(ge=0, le=MAX_WAIT_S)] = 0.0
+    """How many seconds to wait for seats; 0 responds immediately."""
     waited: Waited = 0.0
+    """How many seconds the client has already waited for these seats."""
     client: ClientInfo | None = None
+    """The client that makes the request."""
 
 
 class BookingChange(Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -47,45 +54,60 @@ class BookingChange(Struct, forbid_unknown_fields=True, omit_defaults=True):
     features: Annotated[
         dict[Name, Annotated[int, Meta(ge=0, le=MAX_COUNT)]], Meta(max_length=MAX_FEATURES)
     ] = {}
+    """The new seat counts, by feature; 0 removes a feature."""
     until: Moment | None = None
+    """The new end of the booking."""
     wait: Annotated[float, Meta(ge=0, le=MAX_WAIT_S)] = 0.0
+    """How many seconds to wait for seats; 0 responds immediately."""
     waited: Waited = 0.0
+    """How many seconds the client has already waited for these seats."""
     client: ClientInfo | None = None
+    """The owner of the booking."""
 
 
 class BookingEnd(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """`POST /v1/bookings/{id}/end`: end a booking. `client` identifies the user who owns it."""
+    """`POST /v1/bookings/{id}/end`: end a booking."""
 
     client: ClientInfo | None = None
+    """The owner of the booking."""
 
 
 class BookedFeature(Struct):
-    """The booked seats of one feature. `used` is the number that the job's steps hold now."""
+    """The booked seats of one feature."""
 
     name: str
+    """The feature's name."""
     count: int
+    """The number of booked seats."""
     used: int
-    paid: FeatureCount | UnsetType = UNSET  # the units that are held for a product
-    units_used: int | UnsetType = UNSET  # the part of those units that job steps have checked out
+    """The seats of a booking that its job's steps are using now."""
+    paid: FeatureCount | UnsetType = UNSET
+    """The units that are held for a product."""
+    units_used: int | UnsetType = UNSET
+    """The units of a booked product that its job's steps are using now."""
 
 
 class BookingView(Struct):
-    """A booking, which reserves seats for a batch job, and its current state.
-
-    The state is "planned" until the start time, then `waiting` until all the seats are available,
-    and then `booked`.
-    """
+    """A booking, which reserves seats for a batch job, and its current state."""
 
     id: str
-    state: str  # planned | waiting | booked
+    """The name of the job."""
+    state: str
+    """It is planned until the start, waiting until all seats are free, then booked."""
     features: list[BookedFeature]
+    """The booked seats of each feature."""
     client: ClientInfo
+    """The owner of the booking."""
     until: str
+    """When the booking ends."""
     begins: str | None = field(default=None, name="from")
+    """When the booking starts, as 2026-12-24T09:00:00Z; null for immediately."""
     last_active: str | UnsetType = UNSET
+    """When the booking was last changed or confirmed, or a step ended."""
 
 
 class BookingList(Struct):
     """`GET /v1/bookings`: all bookings, sorted by end time, earliest first."""
 
     bookings: list[BookingView]
+    """The bookings of all jobs."""

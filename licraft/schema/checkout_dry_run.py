@@ -9,80 +9,98 @@ from licraft.schema.named_users import NamedUserCounts
 
 
 class Quote(Struct):
-    """One way to get the seats of a product: with `count` units of `feature`, or from its own.
-
-    `price` is the full price. For a leveled product, `count` is only what the checkout would add
-    to its group's charge. `unused` is how many units one checkout could get now.
-    """
+    """One way to get the seats of a product: with `count` units of `feature`, or from its own."""
 
     feature: str
+    """The feature that pays; the product itself for its own seats."""
     count: int
+    """The units that the checkout would take."""
     price: int
+    """The price before leveling."""
     granted: bool
+    """Whether a checkout would be granted at this price."""
     unused: int
+    """The most units that a single checkout could get now."""
     leveled: bool = False
+    """Whether the checkout would pay only the difference to its group's charge."""
     reason: str = ""
+    """The error code of the denial."""
     detail: str = ""
+    """A human-readable explanation."""
     uncounted: bool | UnsetType = UNSET
+    """True if the license sets no limit on these seats or units."""
 
 
 class Check(Struct):
     """Response of `GET /v1/features/F/check`: whether seats would be granted now.
 
-    `unused` is the largest number of seats that one checkout could get now. `holders` lists up to
-    100 current checkouts, longest held first. `reuses` is "shared" if the checkout would share a
-    seat, or "lingering" if it would take a seat kept for the user after a checkin.
-
-    If the checkout would be denied, `reason` is the error code, `summary` and `cause` come from the
-    error, and `help` suggests a remedy. For a denial by a policy rule, `say` is the rule's message
-    and `opens` is when the feature next becomes available.
-
-    `place` is the queue position that a new request would get, `ahead` is the number of earlier
-    requests that compete for seats, and `usual` is the typical recent wait in seconds.
-
     For a product with price codes, `alternatives` quotes each way to get the seats, in the order
     in which they are tried. The other fields describe the first that would be granted, or else
     the one that the denial is about. If that one costs units, `paid` says how many, and `in_use`,
     `in_service` and `holders` refer to the units. `unused` always counts seats of the product.
-
-    `uncounted` means that neither the license nor the policy limits these seats or units.
-
-    If the seats or units are licensed to `named_users`, `is_assigned` says whether the user is an
-    active one already.
-
-    `elsewhere` is the part of `unused` that the pool would get from its parent or its sites, going
-    by their last reports. A site names its `parent`, and the most seats that are `leasable` to it.
-    A parent gives the number of its `sites`, whose checkouts are not among the `holders`.
     """
 
     feature: str
+    """The requested feature."""
     count: int
+    """The requested number of seats."""
     granted: bool
+    """Whether a checkout would be granted."""
     unused: int
+    """The most seats that a single checkout could get now."""
     waiting: int
+    """The number of requests that are waiting for seats."""
     reason: str = ""
+    """The error code of the denial."""
     detail: str = ""
+    """A human-readable explanation."""
     help: str = ""
+    """A suggested remedy."""
     holders: list[AuthorizationView] = []
+    """Up to 100 current checkouts, longest held first."""
     in_use: int = 0
+    """The seats that are checked out."""
     in_service: int = 0
+    """The seats that servers may grant."""
     place: int = 0
+    """The queue position that a new request would get; 1 is served next."""
     usual: float | None = None
+    """The recent typical wait in seconds; null if nobody has waited."""
     contact: str = ""
+    """Whom users should contact, as entered by an administrator; may be empty."""
     say: str = ""
+    """The message of the policy rule that denies the checkout."""
     opens: str = ""
+    """When a feature with opening hours next opens, as 2026-12-24T06:00:00Z."""
     summary: str = ""
+    """The human-readable reason for a denial, without the feature's name."""
     cause: str = ""
+    """A stable, more specific reason than the code; new causes may be added."""
     reuses: str = ""
+    """Either shared or lingering if the checkout would use such a seat, else empty."""
     ahead: int | None = None
+    """How many of the requests ahead of `place` compete for seats."""
     paid: FeatureCount | UnsetType = UNSET
+    """The units of the alternative that would be granted, or that the denial is about; omitted if
+    the product is at its cap.
+    """
     alternatives: list[Quote] | UnsetType = UNSET
+    """Each way to get a product's seats, in the order in which they are tried."""
     uncounted: bool | UnsetType = UNSET
+    """True if neither the license nor the policy limits the seats or units."""
     named_users: NamedUserCounts | UnsetType = UNSET
+    """The places for named users; omitted if anyone may use the seats or units."""
     is_assigned: bool | UnsetType = UNSET
+    """Whether the user is an active named user already."""
     elsewhere: int | UnsetType = UNSET
+    """The part of `unused` that the parent or the sites had at the last contact."""
     parent: str | UnsetType = UNSET
+    """Only at a site: the name of its parent pool."""
     leasable: int | UnsetType = UNSET
+    """Only at a site: the most seats or units that it could lease."""
     unit: str | UnsetType = UNSET
+    """`unit` if the requested feature pays for products, otherwise omitted."""
     taken: int | UnsetType = UNSET
+    """The seats that are taken: checked out, offline, booked or leased to sites."""
     sites: int | UnsetType = UNSET
+    """Only at a parent: the number of its sites, which `holders` leaves out."""

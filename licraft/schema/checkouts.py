@@ -33,9 +33,13 @@ class AskNote(Struct, frozen=True, omit_defaults=True):
     """
 
     id: str
+    """The id of the release request."""
     by: str
+    """The user who asks for the seats."""
     note: str
+    """The requester's message to the holder."""
     cause: str = ""
+    """`time_limit` if this is a warning that the time limit is near."""
 
 
 class WaitingFor(TypedDict, total=False):
@@ -46,213 +50,284 @@ class WaitingFor(TypedDict, total=False):
 
     # Not a map, because the OpenAPI generator's C code does not compile with two maps in one body.
     seats: int
+    """Requests waiting for free seats."""
     limit: int
+    """Requests waiting because a policy limit is reached."""
     reservation: int
+    """Requests waiting for seats that are not reserved."""
     hours: int
+    """Requests waiting for the feature's opening hours."""
     booking: int
+    """Requests waiting for seats of their job's booking."""
     version: int
+    """Requests waiting for seats of their version."""
 
 
 class FeatureCount(Struct, frozen=True, gc=False):
     """A number of seats of a feature: the units that were paid, or the product that they buy."""
 
     feature: str
+    """The name of the feature or product."""
     count: int
+    """The number of seats or units."""
 
 
 class ClientInfo(Struct, forbid_unknown_fields=True, frozen=True, gc=False):
     """The identity of the application that sends a request, as shown to administrators."""
 
     id: ShortText = ""
+    """An id for this run of the application, the same in all its requests."""
     user: ShortText = ""
+    """The user who runs the application."""
     host: ShortText = ""
+    """The host on which the application runs."""
     pid: Annotated[int, Meta(ge=0, le=2**63 - 1)] = 0
+    """The application's process id."""
     app: ShortText = ""
+    """The application's name."""
     # Servers before version 0.2 reject a request that has either of these fields.
     project: ShortText | UnsetType = UNSET
+    """The project for which the seats are used."""
     display: ShortText | UnsetType = UNSET
+    """The display on which the application runs."""
 
 
 class CheckoutRequest(Struct, forbid_unknown_fields=True, gc=False):
-    """`POST /v1/authorizations`: check out seats of one feature.
-
-    The request asks for `count` seats of `feature`, and waits up to `wait` seconds for them.
-    `waited` is the number of seconds that the client has already waited, on any server, and
-    determines its queue position. `instead_of` is the token of a checkout that this one replaces;
-    the old checkout ends when the new one is granted. `booking` names a job whose booked seats
-    should be used. With `options`, the seats come from a license code that has those options.
-    `retry` says that an earlier request with this `id` may have reached another server.
-    `alternatives` names further features, in order of preference, in case `feature` has no seats.
-    """
+    """`POST /v1/authorizations`: check out seats of one feature."""
 
     feature: Name
+    """The requested feature."""
     count: Annotated[int, Meta(ge=1, le=MAX_COUNT)] = 1
+    """The requested number of seats."""
     wait: Annotated[float, Meta(ge=0, le=MAX_WAIT_S)] = 0.0
+    """How many seconds to wait for seats; 0 responds immediately."""
     version: ShortText | None = None
+    """The application's version, which the license must cover."""
     nonce: ShortText | None = None
+    """A random string that the server signs to prove that it is licensed."""
     id: RequestId | None = None
+    """An idempotency key: a retry on the same server returns the same seats."""
     client: ClientInfo | None = None
+    """The client that makes the request."""
     # Servers before version 0.2 reject a request that has any of these fields.
     waited: Waited | UnsetType = UNSET
+    """The seconds already waited on any server, which determine the queue position."""
     instead_of: Token | UnsetType = UNSET
+    """The token of a checkout that ends when this one is granted."""
     booking: RequestId | UnsetType = UNSET
+    """The job whose booked seats should be used."""
     # Servers before state version 4 reject these fields.
     options: RequiredOptions | UnsetType = UNSET
+    """The options that the license code must have, each as NAME=VALUE."""
     retry: bool | UnsetType = UNSET
+    """Whether an earlier request with this id may have reached another server."""
     alternatives: Annotated[list[Name], Meta(max_length=MAX_ALTERNATIVES)] | UnsetType = UNSET
+    """Further features to try, in order of preference, if `feature` has no seats."""
 
 
 class CheckoutsRequest(Struct, forbid_unknown_fields=True, gc=False):
-    """`POST /v1/checkouts`: check out seats of several features, either all or none.
-
-    `waited`, `booking`, `options` and `retry` mean the same as in a single-feature checkout.
-    """
+    """`POST /v1/checkouts`: check out seats of several features, either all or none."""
 
     features: Annotated[
         dict[Name, Annotated[int, Meta(ge=1, le=MAX_COUNT)]],
         Meta(min_length=1, max_length=MAX_FEATURES),
     ]
+    """The number of seats, by feature."""
     wait: Annotated[float, Meta(ge=0, le=MAX_WAIT_S)] = 0.0
+    """How many seconds to wait for seats; 0 responds immediately."""
     version: ShortText | None = None
+    """The application's version, which the license must cover."""
     nonce: ShortText | None = None
+    """A random string that the server signs to prove that it is licensed."""
     id: RequestId | None = None
+    """An idempotency key: a retry on the same server returns the same seats."""
     client: ClientInfo | None = None
+    """The client that makes the request."""
     waited: Waited | UnsetType = UNSET
+    """The seconds already waited on any server, which determine the queue position."""
     booking: RequestId | UnsetType = UNSET
+    """The job whose booked seats should be used."""
     options: RequiredOptions | UnsetType = UNSET
+    """The options that the license code must have, each as NAME=VALUE."""
     retry: bool | UnsetType = UNSET
+    """Whether an earlier request with this id may have reached another server."""
 
 
 class HeartbeatRequest(Struct, forbid_unknown_fields=True, gc=False):
-    """`POST /v1/heartbeats`: renew the checkouts of one client.
-
-    `idle` gives, for each token, the number of seconds for which its seats have been idle.
-    """
+    """`POST /v1/heartbeats`: renew the checkouts of one client."""
 
     tokens: Annotated[list[Token], Meta(max_length=MAX_TOKENS)]
+    """The tokens of the checkouts to renew."""
     client: ShortText = ""
+    """The `id` of the client."""
     servers_version: Annotated[int, Meta(ge=0)] = 0
+    """The `version` of the server list that the client has."""
     confirm: Annotated[dict[str, int], Meta(max_length=MAX_TOKENS)] | None = {}
+    """The `down_index` of each result that asked for confirmation, by checkout id; send it only if
+    the seats are still valid.
+    """
     nonce: ShortText | UnsetType | None = UNSET
+    """A random string that the server signs to prove that it is licensed."""
     # Servers before version 0.2 reject this field. See `Authorization.idle_after`.
     idle: Annotated[list[Annotated[float, Meta(ge=0)]], Meta(max_length=MAX_TOKENS)] | UnsetType = (
         UNSET
     )
+    """For each token, how many seconds the application has not used its seats; send it only if a
+    checkout had `idle_after`.
+    """
 
 
 class CheckinRequest(Struct, forbid_unknown_fields=True, gc=False):
     """`POST /v1/checkins`: check seats in. The request is idempotent, and any server accepts it."""
 
     tokens: Annotated[list[Token], Meta(max_length=MAX_TOKENS)]
+    """The tokens of the checkouts to check in."""
 
 
 class Authorization(Struct):
-    """A granted checkout: permission to use seats for a limited time.
-
-    The client may use `count` seats for `ttl` seconds after it sent the request. If the feature's
-    license expires within 30 days, `expires` is its last valid day.
-    """
+    """A granted checkout: permission to use seats for a limited time."""
 
     id: str
+    """The id of the checkout."""
     token: str
+    """The secret that proves ownership of the checkout; always keep the newest one."""
     feature: str
+    """The feature's name."""
     count: int
+    """The number of seats."""
     server: str
+    """The server that granted the seats."""
     ttl: float
+    """How many seconds the seats stay valid, counted from when the request was sent."""
     heartbeat: float
+    """Seconds until the next heartbeat is due."""
     granted_at: str
+    """When the seats were granted, by the server's wall clock."""
     servers: ServerList
-    # UNSET omits the field from responses to requests that have no nonce.
+    """The pool's servers."""
     proof: Proof | UnsetType | None = UNSET
+    """Proof that the server belongs to the licensed pool; omitted without a `nonce`."""
     expires: str | UnsetType = UNSET
-    expires_in_days: int | UnsetType = UNSET  # by the pool clock, 0 on the last day
-    # The version and options from the feature's license codes; omitted if there are none.
+    """The license's last valid day; omitted unless that is within 30 days."""
+    expires_in_days: int | UnsetType = UNSET
+    """Days until `expires`, by the pool clock; 0 on the last day."""
     version: str | UnsetType | None = UNSET
+    """The newest version that the license covers; omitted if it covers all."""
     options: dict[str, str] | UnsetType = UNSET
-    # The idle timeout in seconds, after which the seats are reclaimed; omitted if there is none.
+    """The vendor's options in the license code, by name; omitted if there are none."""
     idle_after: float | UnsetType = UNSET
-    ends_in: float | UnsetType = UNSET  # seconds until the time limit of the policy, if any
-    # The units that a product has cost; for a leveled one, those that it added to its group.
+    """Idle seconds after which the seats are reclaimed; omitted if never."""
+    ends_in: float | UnsetType = UNSET
+    """Seconds until the checkout reaches its time limit; omitted if it has none."""
     paid: FeatureCount | UnsetType = UNSET
+    """The units that the seats cost; for a leveled product, those added to its group."""
 
 
 class CheckoutsAnswer(Struct):
     """The response to a multi-feature checkout: one checkout per feature, sorted by name."""
 
     authorizations: list[Authorization]
+    """The checkouts."""
 
 
 class HeartbeatResult(Struct, omit_defaults=True):
     """The result of a heartbeat for one checkout token."""
 
     id: str
+    """The id of the checkout."""
     status: str
+    """For renewed, adopted, converted: the seats are valid for `ttl`; pending: retry; confirm:
+    repeat the request with `confirm`; lost: the seats are gone.
+    """
     ttl: float | None = None
+    """How many seconds the seats stay valid, counted from when the request was sent."""
     token: str | None = None
+    """A new token for the checkout, which replaces the one that was sent."""
     server: str | None = None
+    """The server that holds the checkout now, or will hold it."""
     retry_after: float | None = None
+    """Seconds to wait before retrying."""
     down_index: int | None = None
+    """The value to send back in `confirm` if the seats are still valid."""
     code: str | None = None
+    """Why the seats were lost."""
     ask: AskNote | None = None
+    """A colleague's release request, or a warning that the time limit is near."""
     ends_in: float | None = None
-    # The position in `proof.codes` of the license code that the seats now run under.
+    """Seconds until the checkout reaches its time limit; omitted if it has none."""
     license_code: int | None = None
+    """The index in the proof's `codes` of the code that the seats now run under."""
     cause: str | None = None
-    # For a product: the position in `proof.codes` of the code of the units that were paid.
+    """`site_lease` if the seats were lost because the site's lease ended."""
     units_license_code: int | None = None
+    """The index in the proof's `codes` of the code of a product's units."""
 
 
 HEARTBEAT_STATUSES = ("renewed", "adopted", "converted", "pending", "confirm", "lost")
 
 
 class HeartbeatAnswer(Struct, omit_defaults=True):
-    """The response to a heartbeat, with one result for each checkout token in the request.
-
-    The results are in the order of the request. The server list is included if it has changed. If
-    the request has a `nonce`, `proof` is the pool's signature over the results whose status is
-    renewed, adopted or converted. It may be omitted if there are no such results.
-    """
+    """The response to a heartbeat, with one result for each checkout token in the request."""
 
     results: list[HeartbeatResult]
+    """The result for each token, in the order of the request."""
     servers: ServerList | None = None
+    """The pool's servers, if the list has changed."""
     proof: Proof | None = None
+    """With a `nonce`: the pool's signature over the results whose status is renewed, adopted or
+    converted. It may be omitted if there are none.
+    """
 
 
 class CheckinAnswer(Struct):
-    """The response to a checkin.
-
-    It lists the IDs of the checkouts that were released, and of those that had already ended.
-    """
+    """The response to a checkin."""
 
     released: list[str]
+    """The ids of the checkouts that this request ended."""
     unknown: list[str]
+    """The ids of the checkouts that had already ended."""
 
 
 class AuthorizationView(Struct):
     """One checkout in `GET /v1/authorizations`."""
 
     id: str
+    """The id of the checkout."""
     feature: str
+    """The feature's name."""
     count: int
+    """The number of seats."""
     client: ClientInfo
+    """The holder."""
     server: str
+    """The server that holds the checkout."""
     granted_at: str
+    """When the seats were granted. It survives a move to another server, unless that server does
+    not know it: at startup, a server fetches only the 10,000 oldest of each peer. It is reset if
+    the seats were lost and granted again.
+    """
     last_heartbeat: str
-    product: FeatureCount | UnsetType = UNSET  # what the seats pay for, if they are units
+    """The time of the holder's last heartbeat."""
+    product: FeatureCount | UnsetType = UNSET
+    """The product and the number of its seats that these units pay for."""
     site: str | UnsetType = UNSET
-    ttl: float | UnsetType = UNSET  # that of the `site`
+    """The site that holds the checkout; omitted in the pool that was asked."""
+    ttl: float | UnsetType = UNSET
+    """With `site`: that site's `ttl`, in seconds."""
 
 
 class AuthorizationList(Struct):
-    """`GET /v1/authorizations`: the pool's checkouts.
-
-    `as_of` gives the time of each server's report, or null if the server sent none.
-    """
+    """`GET /v1/authorizations`: the pool's checkouts."""
 
     authorizations: list[AuthorizationView]
+    """The checkouts."""
     truncated: bool
+    """Whether the list omits further results."""
     as_of: dict[str, str | None]
-    # the count before truncation; omitted if a server runs an older release
+    """The time of each server's data; null if there is no data from that server."""
     total: int | UnsetType = UNSET
+    """The number of checkouts before truncation, if every server has reported it."""
     next: str | UnsetType = UNSET
+    """With a `limit`: the value to pass as `from` for the next page."""
     unreached: list[UnreachedSite] | UnsetType = UNSET
+    """With `sites=true` at a parent: the sites that are missing."""

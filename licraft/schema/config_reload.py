@@ -11,18 +11,23 @@ class ReloadStep(Struct, frozen=True):
     """The result of one step of a reload. A failed step does not prevent the other steps."""
 
     name: str
-    status: str  # ok | failed | skipped
+    """The setting that names the file, or the word configuration."""
+    status: str
+    """One of ok, failed or skipped."""
     detail: str = ""
+    """Why the step failed or was skipped, or a remark; may be empty."""
 
     def __str__(self) -> str:
         return f"{self.name}: {self.status}" + (f": {self.detail}" if self.detail else "")
 
 
 class ReloadReport(Struct):
-    """Response of `POST /v1/servers/NAME/reload?report=true`. Earlier releases report no steps."""
+    """Response of `POST /v1/servers/NAME/reload?report=true`."""
 
     server: str
+    """The server that reloaded its files."""
     steps: list[ReloadStep]
+    """The result of each step."""
 
 
 def failed_steps(steps: list[ReloadStep]) -> list[ReloadStep]:

@@ -18,12 +18,11 @@ BOOKING_PREFIX = "booking/"
 
 
 class EventKind(str, Enum):
-    """The kind of an event. New kinds may be added, but existing kinds are never renamed.
+    """The kind of an event. New kinds may be added, but existing kinds are never renamed."""
 
-    `docs/reference/http.rst` documents all kinds. `RARE` in `licraft/web/stream.js` lists the kinds
-    that the web UI still shows when there are many events. A release decodes any unknown kind as
-    OTHER.
-    """
+    # `docs/reference/http.rst` documents all kinds. `RARE` in `licraft/web/stream.js` lists the
+    # kinds that the web UI still shows when there are many events. A release decodes any unknown
+    # kind as OTHER.
 
     __str__ = str.__str__
 
@@ -77,14 +76,14 @@ class EventKind(str, Enum):
 
 
 class SeatChange(Struct, omit_defaults=True, frozen=True, gc=False):
-    """The number of seats of a feature before and after a change.
-
-    One billion stands for no limit. `uncounted` says that there is none after the change.
-    """
+    """The number of seats of a feature before and after a change."""
 
     before: int = 0
+    """The number of seats before the change; one billion for no limit."""
     after: int = 0
+    """The number of seats after the change; one billion for no limit."""
     uncounted: bool = False
+    """Whether the feature is uncounted after the change."""
 
 
 class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
@@ -95,31 +94,59 @@ class PoolEvent(Struct, omit_defaults=True, frozen=True, gc=False):
     """
 
     id: str
-    time: str  # 2026-11-21T12:00:00.125000Z
+    """The id of the event, which is the same on every server."""
+    time: str
+    """When it happened, as 2026-11-21T12:00:00.125000Z."""
     kind: EventKind
+    """The kind of event."""
     server: str
+    """The server on which the event happened."""
     text: str = ""
+    """A description of what happened."""
     feature: str = ""
+    """The feature that the event is about."""
     count: int = 0
+    """The number of seats or events."""
     checkout: str = ""
+    """The id of the checkout."""
     client: ClientInfo | None = None
-    reason: str = ""  # denial: the error `code` that the client received; wait: a `WaitReason`
-    help: str = ""  # the suggested remedy; release request: the requester's note
-    other: str = ""  # the other server in a move, or the source of borrowed seats
-    seconds: float = 0.0  # how long the seats were held, or how long the request waited
-    place: int = 0  # queue position of a request that starts to wait; 1 is served next
-    times: int = 1  # the number of denials that this event represents
-    licensed: dict[str, SeatChange] | None = None  # license event: the features that changed
-    # Release request: the requester. Anonymized log: a pseudonym for one user on one day.
+    """The client that the event is about."""
+    reason: str = ""
+    """For a denial, the error code. For waiting, the wait reason. For revoked, time_limit or
+    released if that was the cause.
+    """
+    help: str = ""
+    """For a denial, a suggested remedy; for a release request, the requester's note."""
+    other: str = ""
+    """The other server in a move, or the source of borrowed seats."""
+    seconds: float = 0.0
+    """How long the seats were held, or how long the request waited."""
+    place: int = 0
+    """The queue position of a request that starts to wait; 1 is served next."""
+    times: int = 1
+    """The number of denials that this entry represents."""
+    licensed: dict[str, SeatChange] | None = None
+    """The features whose seat counts a license changed, by name."""
     asker: str = ""
-    summary: str = ""  # single denial: its reason, without the feature's name
-    change: AuditChange | None = None  # the audit record, without `before` and `after`
-    product: FeatureCount | None = None  # what the seats pay for, if they are units
-    previous: int = 0  # repriced: the units that the checkout had before
-    at_cap: bool = False  # a denial, or the wait before a grant, was due to the product's cap
-    silent: float = 0.0  # expired: the seconds since the checkout's last heartbeat
-    no_place: bool = False  # a denial was for lack of a named-user place
-    places: dict[str, SeatChange] | None = None  # license event: the changed named-user places
+    """Who made a release request; in an anonymized usage log, a pseudonym that stays the same for
+    one user for a day.
+    """
+    summary: str = ""
+    """The human-readable reason for a denial, without the feature's name."""
+    change: AuditChange | None = None
+    """The structured form of an audit record, without `before` and `after`."""
+    product: FeatureCount | None = None
+    """The product and the number of its seats that these units pay for."""
+    previous: int = 0
+    """The units that a repriced checkout had before."""
+    at_cap: bool = False
+    """Whether the denial, or the wait before the grant, was due to a cap."""
+    silent: float = 0.0
+    """The seconds from an expired checkout's last heartbeat to the event."""
+    no_place: bool = False
+    """Whether the denial was for lack of a named-user place."""
+    places: dict[str, SeatChange] | None = None
+    """The features whose number of named-user places has changed."""
 
     def is_about(self, feature: str) -> bool:
         """Return whether `feature` is the event's feature or its product. "" matches any event."""
@@ -130,3 +157,4 @@ class EventList(Struct):
     """Response of `GET /v1/denials`: the most recent denials in the whole pool, newest first."""
 
     events: list[PoolEvent]
+    """The denials, newest first."""

@@ -6,17 +6,16 @@ from msgspec import Struct
 
 
 class FeatureHistory(Struct):
-    """The usage time series of one feature, with one value per interval, newest last.
-
-    `in_use`, `in_service` and `waiting` are the peak numbers of seats during each interval.
-    `denied` is the number of requests denied during each interval. `in_service` is 0 while the
-    feature is uncounted.
-    """
+    """The usage time series of one feature, with one value per interval, newest last."""
 
     in_use: list[int]
+    """The most seats in use during each step."""
     in_service: list[int]
+    """The most seats in service during each step; 0 if uncounted."""
     waiting: list[int]
+    """The most seats that requests waited for during each step."""
     denied: list[int]
+    """The number of requests denied during each step."""
 
 
 class History(Struct):
@@ -26,7 +25,11 @@ class History(Struct):
     incomplete.
     """
 
-    end: str  # 2026-11-21T12:00:00Z
+    end: str
+    """The time of the last step, as 2026-11-21T12:00:00Z."""
     step_s: int
+    """The length of one step, in seconds."""
     features: dict[str, FeatureHistory]
+    """The time series of each feature."""
     begin: str = ""
+    """The time from which the server has data."""

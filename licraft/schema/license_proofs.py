@@ -23,26 +23,30 @@ class Proof(Struct, omit_defaults=True):
     """Proof that the responding server belongs to the pool with the public key `pool_key`.
 
     A response includes a proof only if the request had a `nonce`.
-
-    `signature` is the pool's Ed25519 signature over the nonce, the server, the pool key and the
-    granted seats. In checkout responses, `code` is a license code for the feature, which the vendor
-    issued for `pool_key`. `signature` and `code` are in base64url. In heartbeat responses, `codes`
-    lists the license codes that the results refer to. `site` is set at a site (see `proof_text`).
-
-    For a product, `code` is its price code, and `units_code` the code of the units that were paid.
-
-    `renewals` maps the signature of any of these codes to its last installed renewal. It only
-    changes the last day that applications show, so the pool does not sign it.
     """
 
     pool_key: str
+    """The pool's Ed25519 public key, in base64url."""
     server: str
+    """The responding server."""
     signature: str
+    """The pool's Ed25519 signature over the nonce, the server, the pool key and the granted seats,
+    in base64url.
+    """
     code: str | None = None
+    """In a checkout response: the license code that the vendor issued for `pool_key`, in base64url.
+    For a product, it is the price code.
+    """
     site: str | None = None
+    """Only at a site: the parent pool's certificate for the site's key."""
     codes: list[str] | None = None
+    """The license codes that the results of a heartbeat refer to."""
     units_code: str | None = None
+    """The license code of the units that were paid for a product."""
     renewals: dict[str, str] | None = None
+    """The last installed renewal of each license code, by the code's signature. It only changes the
+    last day that applications show, so the pool does not sign it.
+    """
 
 
 class ProvedSeats(Struct, array_like=True, frozen=True, gc=False):

@@ -6,14 +6,14 @@ from msgspec import Struct
 
 
 class ChannelView(Struct):
-    """A notification channel without its secrets. `fault` is its current delivery error, if any.
-
-    `kind` is mail, slack, teams, mattermost, pagerduty, webhook or command.
-    """
+    """A notification channel without its secrets."""
 
     kind: str
+    """One of mail, slack, teams, mattermost, pagerduty, webhook or command."""
     to: str
+    """The email addresses, the webhook's host, or the command's name."""
     fault: str
+    """Why the last notification could not be delivered; empty if it was delivered."""
 
 
 class NoticeView(Struct):
@@ -24,11 +24,17 @@ class NoticeView(Struct):
     """
 
     text: str
+    """The alert in one sentence."""
     since: str
+    """When the alert was raised, by the pool clock."""
     over: bool
+    """Whether the alert is resolved."""
     advice: bool
+    """Whether this is advice rather than an alert."""
     told: bool
+    """Whether the notification has been sent."""
     code: str = ""
+    """The kind of alert."""
 
 
 class NoticeList(Struct):
@@ -40,8 +46,14 @@ class NoticeList(Struct):
     """
 
     server: str
+    """The responding server."""
     leader: str | None
+    """The leader's name, or null."""
     channels: list[ChannelView]
+    """The notification channels of the responding server."""
     notices: list[NoticeView]
+    """The notifications about alerts and advice."""
     muted: list[str] = []
+    """The alert topics for which no notifications are sent."""
     mail_to: list[str] = []
+    """Email addresses to notify, in addition to those in the configuration."""

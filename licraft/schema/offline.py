@@ -19,22 +19,24 @@ Traits = Annotated[list[Trait], Meta(min_length=1, max_length=16)]
 
 
 class OfflineRequest(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """`POST /v1/offline`: check out seats for a machine that will be offline.
-
-    `seconds` is the duration; if it is omitted, the default duration applies. `machine` is the
-    machine's fingerprint, a list of hardware hashes of which more than half must still match when
-    the seats are used. `id` makes the request idempotent: the same machine gets the same seats
-    again.
-    """
+    """`POST /v1/offline`: check out seats for a machine that will be offline."""
 
     feature: Name
+    """The requested feature."""
     id: RequestId
+    """An idempotency key: a retry from the same machine returns the same seats."""
     machine: Traits
+    """The machine's hardware hashes; over half must still match when the seats are used."""
     count: Annotated[int, Meta(ge=1, le=MAX_SEATS)] = 1
+    """The requested number of seats."""
     seconds: Annotated[float, Meta(gt=0, le=MAX_TIME_S)] | None = None
+    """The duration of the checkout; if omitted, the default duration."""
     version: ShortText | None = None
+    """The application's version, which the license must cover."""
     client: ClientInfo | None = None
+    """The client that makes the request."""
     options: RequiredOptions | UnsetType = UNSET
+    """The options that the license code must have, each as NAME=VALUE."""
 
 
 Key = Annotated[str, Meta(min_length=4, max_length=64)]
@@ -48,46 +50,62 @@ class OfflineRenewal(Struct, forbid_unknown_fields=True, omit_defaults=True):
     """
 
     key: Key
+    """The secret that proves ownership of the offline seats; it is in the `ticket`."""
     machine: Traits
+    """The machine's hardware hashes; over half must still match when the seats are used."""
     seconds: Annotated[float, Meta(gt=0, le=MAX_TIME_S)] | None = None
+    """The new duration, counted from now; if omitted, the default duration."""
 
 
 class OfflineReturn(Struct, forbid_unknown_fields=True):
     """`POST /v1/offline/{id}/return`: return offline seats before they expire. Idempotent."""
 
     key: Key
+    """The secret that proves ownership of the offline seats; it is in the `ticket`."""
 
 
 class OfflineSeat(Struct):
-    """An offline checkout, usable without a server until `until`. `ticket` is the signed grant."""
+    """An offline checkout, usable without a server until `until`."""
 
     id: str
+    """The id of the offline checkout."""
     feature: str
+    """The feature's name."""
     count: int
+    """The number of seats."""
     until: str
+    """When the seats expire."""
     ticket: str
+    """The signed ticket that authorizes use of the seats without a server."""
     paid: FeatureCount | UnsetType = UNSET
+    """The units that the seats of a product cost."""
 
 
 class OfflineView(Struct, omit_defaults=True):
-    """One offline checkout in `GET /v1/offline`.
-
-    `written_off` is the number of seats that an administrator has freed in the pool, although the
-    machine can still use them until `until`.
-    """
+    """One offline checkout in `GET /v1/offline`."""
 
     id: str
+    """The id of the offline checkout."""
     feature: str
+    """The feature's name."""
     count: int
+    """The number of seats."""
     client: ClientInfo
+    """The holder."""
     until: str
+    """When the seats expire."""
     written_off: int = 0
+    """Seats that an administrator has freed, although the machine can still use them."""
     since: str = ""
-    product: FeatureCount | None = None  # what the seats pay for, if they are units
+    """When the seats were checked out, by the pool clock."""
+    product: FeatureCount | None = None
+    """The product and the number of its seats that these units pay for."""
 
 
 class OfflineList(Struct, omit_defaults=True):
     """`GET /v1/offline`: the offline checkouts, sorted by expiry, earliest first."""
 
     seats: list[OfflineView]
+    """The seats that are checked out for offline use."""
     truncated: bool = False
+    """Whether the list omits further results."""

@@ -10,81 +10,88 @@ from licraft.schema.fields import MAX_POLICY_CHARS
 
 
 class Doubt(Struct):
-    """A warning about a policy line that looks like a mistake.
-
-    The class name is part of the HTTP API.
-    """
+    """A warning about a policy line that looks like a mistake."""
 
     line: int
+    """The line of the policy that looks like a mistake."""
     detail: str
+    """A human-readable explanation."""
 
 
 class RuleEffect(Struct):
-    """A rule of a proposed policy, and the current seat holders that the rule would deny.
-
-    The holders are users or machines.
-    """
+    """A rule of a proposed policy, and the current seat holders that the rule would deny."""
 
     line: int
+    """The line of the policy at which the rule begins."""
     rule: str
+    """A one-line description of the rule."""
     refused: list[str]
+    """The users or hosts that hold seats now and that the rule would deny."""
 
 
 class PolicyPreview(Struct, omit_defaults=True):
-    """Response of `POST /v1/policy/preview`: the effect that a new policy would have.
-
-    `missing` describes the seat holders that the pool could not list. `sites` has a line for each
-    rule that works differently at the pool's sites.
-    """
+    """Response of `POST /v1/policy/preview`: the effect that a new policy would have."""
 
     number: int
+    """The number of the policy."""
     doubts: list[Doubt]
+    """Warnings about lines that are probably mistakes."""
     missing: list[str]
+    """A description of the holders that could not be checked."""
     rules: list[RuleEffect]
+    """All rules, in policy order."""
     sites: list[str] = []
+    """A line for each rule that works differently at the pool's sites."""
 
 
 class RuleView(Struct, omit_defaults=True):
-    """A policy rule, summarized in `text`. `people` is who it applies to, as written in the policy.
-
-    For a shared limit or a reservation, `held` is the number of seats in use. For a reservation,
-    `idle` is the number of reserved seats that are unused and unavailable to anyone else.
-    """
+    """A policy rule, summarized in `text`."""
 
     line: int
+    """The line of the policy at which the rule begins."""
     text: str
+    """A one-line description of the rule."""
     people: str
+    """Whom the rule applies to, as written in the policy."""
     held: int | None = None
+    """The seats in use that count toward a limit or reservation; null for other rules."""
     idle: int = 0
+    """The reserved seats that are not in use."""
 
 
 class RuleList(Struct):
-    """Response of `GET /v1/features/F/rules`: the policy rules for a feature.
-
-    The first 100 rules are listed, in policy order.
-    """
+    """Response of `GET /v1/features/F/rules`: the policy rules for a feature."""
 
     number: int
+    """The number of the policy; 0 if none is installed."""
     rules: list[RuleView]
+    """The first 100 rules that apply to the feature, in policy order."""
     total: int
+    """The number of rules that apply to the feature."""
 
 
 class PolicyDocument(Struct):
-    """`GET /v1/policy`: the installed feature access rules. `number` is 0 if there are none."""
+    """`GET /v1/policy`: the installed feature access rules."""
 
     number: int
+    """The number of the policy; 0 if none is installed."""
     text: str
+    """The text of the policy."""
 
 
 class PolicyRequest(Struct, forbid_unknown_fields=True):
-    """`PUT /v1/policy`: install a policy. `anyway` overrides warnings about likely mistakes."""
+    """`PUT /v1/policy`: install a policy."""
 
     text: Annotated[str, Meta(min_length=1, max_length=MAX_POLICY_CHARS)]
+    """The text of the policy."""
     anyway: bool = False
+    """Whether to install the policy despite warnings."""
 
 
 class PolicyInstalled(Struct):
     """`PUT /v1/policy`: the number of the installed policy, and the log index of the commit."""
 
     number: int
+    """The number of the installed policy."""
     index: int
+    """The Raft log index of the change."""

@@ -41,55 +41,65 @@ _Address = Annotated[str, Meta(max_length=254, pattern=MAIL_ADDRESS)]
 
 
 class PoolSettings(Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """`PUT /v1/pool`: the settings to change. Omitted settings stay unchanged.
-
-    `shown_as` is the pool's display name; if it is empty, the pool name is shown. `contact` tells
-    users whom to ask for help, and `contacts` overrides it for individual features; an empty string
-    removes a contact. No notifications are sent for the `muted` topics. `mail_to` lists additional
-    recipients of email notifications. `old_ca_expires` is the expiry date of a previous CA
-    certificate that clients may still use.
-    """
+    """`PUT /v1/pool`: the settings to change. Omitted settings stay unchanged."""
 
     ttl: Annotated[float, Meta(gt=0, le=MAX_TTL_S)] | None = None
+    """How many seconds a seat stays valid without a heartbeat."""
     shown_as: Annotated[str, Meta(max_length=64)] | None = None
+    """The pool's display name; empty to show the pool's own name."""
     contact: _Contact | None = None
+    """Whom users should ask for help; an empty string removes the contact."""
     contacts: Annotated[dict[_Feature, _Contact], Meta(max_length=100)] | None = None
+    """Contacts that override `contact`, by feature; an empty string removes one."""
     public: bool | None = None
+    """Whether guests without a token may see seat usage."""
     public_names: bool | None = None
+    """Whether guests may also see user and host names."""
     muted: Annotated[list[Topic], Meta(max_length=64)] | None = None
+    """The alert topics for which no notifications are sent."""
     mail_to: Annotated[list[_Address], Meta(max_length=20)] | None = None
+    """Email addresses to notify, in addition to those in the configuration."""
     old_ca_expires: _Day | None = None
+    """The expiry date of the clients' old ca.crt; empty clears its alert."""
 
 
 class Concern(Struct, frozen=True):
-    """An alert or an advisory. `code` and `params` are machine-readable, and `text` is for people.
-
-    `about` is the affected server or feature, and `fix` is the command that resolves the problem.
-    Servers of earlier releases send no `code`.
-    """
+    """An alert or an advisory. `code` and `params` are machine-readable; `text` is for people."""
 
     text: str
+    """The alert or advice in one sentence."""
     topic: str
+    """The alert's topic, as used in `muted`; later releases may add topics."""
     about: str = ""
+    """The server or feature that the alert is about; may be empty."""
     code: str = ""
+    """The kind of alert; may be empty."""
     severity: Severity = "warning"
+    """How urgent the alert is; `info` means planned work or advice."""
     params: dict[str, str | int | float] = {}
+    """The values that the text mentions, by name."""
     fix: str = ""
+    """The command that resolves the alert, if there is one."""
 
 
 class HealthVerdict(Struct, frozen=True):
     """The pool's health, according to the most severe alert that the caller may see."""
 
     severity: Literal["ok", "warning", "critical"]
+    """The severity of the most severe alert, or ok if there is none."""
     summary: str
+    """The verdict in a few words."""
     code: str = ""
+    """The code of the most severe alert if it is critical; otherwise empty."""
 
 
 class SettingChanges(Struct):
     """The differences between a backup's settings and this pool's, one sentence for each."""
 
     changes: list[str]
+    """The settings that change, one sentence each."""
     left_out: list[str]
+    """The settings that cannot be applied to this pool, one sentence each."""
 
 
 class SavedUsage(Struct, forbid_unknown_fields=True):
@@ -99,51 +109,87 @@ class SavedUsage(Struct, forbid_unknown_fields=True):
     """
 
     part: Annotated[int, Meta(ge=0)]
+    """The number of this part, starting at 0."""
     lines: str
+    """Events in the format of `GET /v1/usage`; empty in the last part."""
 
 
 class PoolInstanceView(Struct):
     """One instance of a pool. Forming a pool, as every restore does, creates a new instance."""
 
     id: str
-    restored: str = ""  # the date of the restore, as 2026-12-31; empty if there was none
-    backup: str = ""  # the date of the backup that was restored
+    """An id that is drawn each time that servers form a pool."""
+    restored: str = ""
+    """The date of the restore, as 2026-12-31; empty if there was none."""
+    backup: str = ""
+    """The date of the backup that was restored; may be empty."""
 
 
 class PoolView(Struct):
     """`GET /v1/pool`: the status of the pool, as seen by the responding server."""
 
     pool: str
+    """The pool's name."""
     server: str
-    # The state of the responding server: serving | recovering | no_quorum | draining | starting |
-    # witness | joining | removing | removed, or refused (by the other servers).
+    """The responding server."""
     state: str
+    """The responding server's state: starting, serving, recovering, no_quorum, draining, witness,
+    joining, removing, removed or refused.
+    """
     leader: str | None
+    """The leader's name, or null."""
     term: int
+    """The Raft term in which the leader was elected."""
     applied_index: int
+    """The last log index that the server has applied."""
     priority: list[str]
+    """The servers in the order in which clients try them."""
     servers: list[ServerView]
+    """The pool's servers."""
     license: LicenseView
+    """The installed license file."""
     trouble: list[str]
+    """Alerts for an administrator, one sentence each."""
     version: str
+    """The licraft version of the responding server."""
     pool_key: str = ""
-    clock: str = ""  # the pool clock, used for license dates, as 2026-12-31T23:59:59Z
+    """The pool's Ed25519 public key, in base64url."""
+    clock: str = ""
+    """The pool clock, which decides when licenses start and expire, as 2026-12-31T23:59:59Z."""
     ttl: float = 0.0
+    """How many seconds a seat stays valid without a heartbeat."""
     shown_as: str = ""
+    """The pool's display name; empty to show the pool's own name."""
     advice: list[str] = []
-    contact: str = ""  # the support contact, unless `contacts` has one for the feature
+    """Seat shortages of the last day, one sentence per topic."""
+    contact: str = ""
+    """Whom users should contact, unless `contacts` has an entry for the feature."""
     contacts: dict[str, str] = {}
+    """Contacts for individual features, by feature name."""
     public: bool = False
+    """Whether guests without a token may see seat usage."""
     public_names: bool = False
-    concerns: list[Concern] = []  # the lines of `trouble` and `advice`, as structured alerts
-    former_ttl: float = 0.0  # a previous, longer `ttl` that clients may still rely on, or 0
-    instances: list[PoolInstanceView] = []  # those that the pool was restored from, then its own
-    removed: dict[str, int] = {}  # the last generation of each name whose removal is complete
-    public_url: str = ""  # the one URL at which clients reach the pool, if it has one
-    sites: int | UnsetType = UNSET  # the number of its sites; omitted if it has none
-    site: str | UnsetType = UNSET  # only at a site: its name there
-    parent: str | UnsetType = UNSET  # only at a site: the name of its parent pool
+    """Whether guests may also see user and host names."""
+    concerns: list[Concern] = []
+    """The lines of `trouble` and `advice` as structured alerts."""
+    former_ttl: float = 0.0
+    """The previous, longer ttl while clients may still rely on it; otherwise 0."""
+    instances: list[PoolInstanceView] = []
+    """The instances that the pool was restored from, and then its own; empty for guests."""
+    removed: dict[str, int] = {}
+    """For each name of a removed server, the last generation that was removed."""
+    public_url: str = ""
+    """The one URL at which clients reach the pool, or empty. If it is set, the server lists for
+    clients have it for every server, while `servers` here keeps their own.
+    """
+    sites: int | UnsetType = UNSET
+    """The number of sites that lease seats from this pool; omitted if there are none."""
+    site: str | UnsetType = UNSET
+    """This pool's name as a site; omitted unless it is one."""
+    parent: str | UnsetType = UNSET
+    """The name of this site's parent pool; omitted unless the pool is a site."""
     health: HealthVerdict | UnsetType = UNSET  # omitted by earlier releases
+    """The health verdict, from the most severe alert."""
 
 
 class SavedPool(Struct, forbid_unknown_fields=True):
@@ -155,5 +201,8 @@ class SavedPool(Struct, forbid_unknown_fields=True):
     """
 
     pool: str
+    """The pool's name."""
     time: str
+    """When the backup was made."""
     state: str
+    """The contents of the backup, in an internal format."""

@@ -39,32 +39,47 @@ PROBLEM_TYPE = "urn:licraft:problem:"
 
 
 class Problem(Struct, omit_defaults=True):
-    """An error response: a problem document (RFC 9457) with a stable `code`.
-
-    `opens` is the time at which a feature with restricted hours is next available. `say` is the
-    message of the policy rule that denied the request. `detail` and `summary` are human-readable
-    and may be reworded. `cause` is stable and refines the `code`. With `use_parent`, a site says
-    that its parent pool may grant the checkout, and `servers` lists the site's own servers.
-    """
+    """An error response: a problem document (RFC 9457) with a stable `code`."""
 
     status: int
+    """The HTTP status."""
     code: str
+    """The stable error code."""
     detail: str
+    """A human-readable explanation, which may be reworded."""
     title: str = ""
+    """A short description of the error code."""
     type: str = "about:blank"
+    """A URI that identifies the error code."""
     field: str | None = None
+    """The invalid field or parameter."""
     in_use: int | None = None
+    """The seats that are taken: checked out, offline, booked or leased to sites."""
     deployed: int | None = None
+    """The seats in service."""
     entitled: int | None = None
+    """The licensed seats."""
     waiting: int | None = None
+    """The number of requests that are waiting for seats."""
     sequence: int | None = None
+    """The sequence number of the installed license file, if a file or code is rejected."""
     retry_after: float | None = None
+    """Seconds to wait before retrying."""
     servers: ServerList | None = None
+    """The pool's servers; with `use_parent`, the site's own."""
     opens: str | None = None
+    """When a feature with opening hours next opens, as 2026-12-24T06:00:00Z."""
     say: str | None = None
+    """The message of the policy rule that denies the checkout."""
     summary: str | None = None
+    """The reason for a denial without the feature's name, which may be reworded."""
     cause: str | None = None
+    """A stable, more specific reason than the code; new causes may be added."""
     unit: str | None = None
+    """`unit` if `in_use` and `deployed` count units, otherwise omitted."""
     use_parent: bool = False
+    """Whether this pool is a site whose parent pool may grant the checkout."""
     held_for_down: int | None = None
+    """The unused seats that are held for a down server's clients."""
     reserved: int | None = None
+    """The seats that must stay unused because they are reserved for other users."""

@@ -54,47 +54,52 @@ class QueuePosition(int):
 
 
 class QueuedView(Struct, omit_defaults=True):
-    """A request that is waiting for `count` seats, at position `place` in the feature's queue.
-
-    `id` identifies the client and does not change during the wait. Requests with a lower `priority`
-    value are served first. `reason` is why the request has to wait, and `ahead` is the number of
-    earlier requests that compete for seats. Earlier releases send neither `reason` nor `ahead`.
-    """
+    """A request that is waiting for `count` seats, at position `place` in the feature's queue."""
 
     place: int
+    """The position in the feature's queue; 1 is served next."""
     id: str
+    """The client's id, or else the request's; it does not change during the wait."""
     feature: str
+    """The requested feature."""
     count: int
+    """The requested number of seats."""
     client: ClientInfo
+    """The waiting client."""
     server: str
+    """The server at which the request waits."""
     since: str
+    """When the client began to wait, by the server's wall clock."""
     priority: int = 100
+    """The priority from the policy; lower values are served first. Omitted if it is 100."""
     reason: str = ""
+    """What the request is waiting for: seats, limit, reservation, hours, booking or version."""
     ahead: int | None = None
-    product: FeatureCount | None = None  # what the seats would pay for, if they are units
+    """How many of the requests ahead of this one compete for seats."""
+    product: FeatureCount | None = None
+    """The product and the number of its seats that these units would pay for."""
     site: str = ""
+    """The site at which the request waits; omitted in the pool that was asked."""
 
 
 class QueueList(Struct):
-    """Response of `GET /v1/queue`: the requests that are waiting for seats.
-
-    The first 1,000 requests are listed, or as many as `limit` specifies. `usual` is the median of
-    recent wait times in seconds, for each feature that has had waits. `silent` lists the servers
-    that did not respond; requests that wait on those servers are missing.
-
-    Two more fields are set when a single feature is requested. `pace` is the average time that the
-    queue recently took to get one seat, and `held` lists the durations of recent checkouts. Both
-    are in seconds.
-
-    `deadlocks` describes leveled groups that hold units and wait for each other's, if there are
-    any.
-    """
+    """Response of `GET /v1/queue`: the requests that are waiting for seats."""
 
     waiting: list[QueuedView]
+    """The first 1,000 waiting requests, or up to `limit`."""
     total: int
+    """The number of waiting requests."""
     usual: dict[str, float]
+    """The median of the recent waits in seconds, for each feature that has had any."""
     silent: list[str]
+    """The servers that did not respond; the requests that wait there are missing."""
     pace: float | None = None
+    """With `feature`: the recent number of seconds per seat granted to the queue; null if too few
+    were granted or the queue is stalled.
+    """
     held: list[float] = []
+    """With `feature`: the durations of its last 50 checkouts, in seconds."""
     deadlocks: list[str] | UnsetType = UNSET
+    """The groups that wait for each other's units, one sentence per feature."""
     unreached: list[UnreachedSite] | UnsetType = UNSET
+    """With `sites=true` at a parent: the sites that are missing."""

@@ -14,23 +14,30 @@ class ReleaseRequest(Struct, forbid_unknown_fields=True):
     """Request body of `POST /v1/releases`: a user releases one of their own checkouts."""
 
     checkout: Annotated[str, Meta(min_length=1, max_length=256)]
+    """The id of the checkout."""
     user: Name
+    """The user who releases the checkout, and must be its holder."""
 
 
 class OwnSeat(Struct, frozen=True):
-    """One of a user's checkouts.
-
-    `refusal` explains why the user may not release the checkout, and is empty if they may. While
-    `releasing` is true, the seats stay in use until the application is notified or its TTL expires.
-    """
+    """One of a user's checkouts."""
 
     checkout: str
+    """The id of the checkout."""
     feature: str
+    """The feature's name."""
     count: int
+    """The number of seats."""
     client: ClientInfo
+    """The holder."""
     refusal: str
+    """Why the user may not release the checkout; empty if they may."""
     releasing: bool
-    product: FeatureCount | UnsetType = UNSET  # what the seats pay for, if they are units
+    """Whether the checkout was released, but stays in use until the application is notified or its
+    TTL expires.
+    """
+    product: FeatureCount | UnsetType = UNSET
+    """The product and the number of its seats that these units pay for."""
 
 
 class OwnSeatList(Struct):
@@ -40,3 +47,4 @@ class OwnSeatList(Struct):
     """
 
     seats: list[OwnSeat]
+    """The user's checkouts and offline seats."""

@@ -14,26 +14,40 @@ class AskRequest(Struct, forbid_unknown_fields=True):
     """Request body of `POST /v1/asks`: ask the holder of a checkout to release its seats."""
 
     checkout: Annotated[str, Meta(min_length=1, max_length=256)]
+    """The id of the checkout."""
     by: Annotated[str, Meta(min_length=1, max_length=64)]
+    """The user who asks for the seats."""
     note: Annotated[str, Meta(max_length=200)] = ""
+    """The requester's message to the holder."""
 
 
 class Ask(Struct, frozen=True):
     """A request from the user `by` that the holder of a checkout, `client`, release its seats."""
 
     id: str
+    """The id of the release request."""
     time: str
+    """When the request was made, in UTC."""
     checkout: str
+    """The id of the checkout."""
     feature: str
+    """The feature's name."""
     client: ClientInfo
+    """The holder."""
     by: str
+    """The user who asks for the seats."""
     note: str
-    product: FeatureCount | UnsetType = UNSET  # what the seats pay for, if they are units
+    """The requester's message to the holder."""
+    product: FeatureCount | UnsetType = UNSET
+    """The product and the number of its seats that these units pay for."""
     site: str | UnsetType = UNSET
+    """The site that holds the checkout; omitted in the pool that was asked."""
 
 
 class AskList(Struct):
     """Response of `GET /v1/asks`: the release requests of the last 10 minutes, newest first."""
 
     asks: list[Ask]
+    """The release requests, newest first."""
     unreached: list[UnreachedSite] | UnsetType = UNSET
+    """With `sites=true` at a parent: the sites that are missing."""

@@ -14,101 +14,133 @@ class LogLine(Struct, frozen=True):
     """One line of a server's log."""
 
     time: str
+    """When the line was logged, by the server's clock."""
     level: str
+    """One of debug, info, warning, error or critical."""
     text: str
+    """The message, with keys, tokens and URL paths removed."""
 
 
 class ServerLog(Struct):
-    """`GET /v1/servers/NAME/log`: a server's most recent log lines, oldest first.
-
-    Only lines since the server started are included.
-    """
+    """`GET /v1/servers/NAME/log`: a server's most recent log lines, oldest first."""
 
     lines: list[LogLine]
+    """The most recent lines since the server started, oldest first."""
 
 
 class ServerEntry(Struct, frozen=True):
-    """One server of the pool.
-
-    `role` is leader or follower; `state` is up, down, draining or new.
-    """
+    """One server of the pool."""
 
     name: str
+    """The server's name."""
     url: str
+    """The URL at which clients reach the server."""
     role: str
+    """Whether the server is the leader or a follower."""
     state: str
+    """One of up, down, draining or new."""
 
 
 class ServerList(Struct, frozen=True):
     """The pool's servers, in the order in which clients try them."""
 
     version: int
+    """Increases whenever the list changes."""
     list: builtins.list[ServerEntry]
+    """The servers, in the order in which clients try them."""
 
 
 class ServerView(Struct, omit_defaults=True):
-    """One server in `GET /v1/pool`. `lease_remaining` is set only for the responding server."""
+    """One server in `GET /v1/pool`."""
 
     name: str
+    """The server's name."""
     role: str
+    """Whether the server is the leader or a follower."""
     state: str
+    """The server's state, as one word."""
     url: str
+    """The URL at which clients reach the server."""
     incarnation: int
+    """How many times the server has come up."""
     lease_remaining: float | None
+    """Seconds left on the responding server's lease; null for other servers."""
     in_use: int
+    """The seats checked out from the server, summed over all features."""
     allocated: int
+    """The seats allocated to the server, summed over all features; of an uncounted feature, those
+    in use.
+    """
     peer: str = ""
+    """The address at which other servers reach the server, as host:port."""
     heard: bool = True
+    """False if the responding server has no connection to this server."""
     healthy: bool = True
+    """Whether the server is up, its disk is fast enough, and it is not flapping."""
     generation: int = 1
+    """How many servers of the pool have had this name, including this one."""
     witness: bool = False
-    uncounted: bool = False  # it grants an uncounted feature, of which `allocated` has the use
+    """Whether the server only votes; its `state` is then up, and it is not in `priority`."""
+    uncounted: bool = False
+    """Whether the server grants seats of an uncounted feature."""
 
 
 class ClockAnswer(Struct):
     """`POST /v1/clock`: the new pool clock, such as `2026-11-21T12:00:00Z`, and the log index."""
 
     clock: str
+    """The pool clock, which decides when licenses start and expire, as 2026-12-31T23:59:59Z."""
     index: int
+    """The Raft log index of the change."""
     set_back: int | None = None  # seconds; None from an earlier release
-    ahead: int = 0  # seconds by which the pool clock is still ahead of the server's clock
+    """How many seconds the pool clock was set back; null if unknown."""
+    ahead: int = 0
+    """How many seconds the pool clock is still ahead of this server's, if far ahead."""
 
 
 class LeaderRequest(Struct, forbid_unknown_fields=True):
     """`POST /v1/leader`: the server that should become the leader."""
 
     server: Name
+    """The server that should become the leader."""
 
 
 ServerName = Annotated[str, Meta(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$(?!\n)")]
 
 
 class ServerRequest(Struct, forbid_unknown_fields=True):
-    """`POST /v1/servers`: a server to add to the pool.
-
-    `api` is the URL of its HTTP API, and `peer` is the `host:port` that other servers connect to.
-    """
+    """`POST /v1/servers`: a server to add to the pool."""
 
     name: ServerName
+    """The server's name."""
     api: Annotated[str, Meta(max_length=300, pattern=r"^https?://[^\s/@]+$(?!\n)")]
+    """The address at which clients reach the server, as http://host:port."""
     peer: Annotated[str, Meta(max_length=300, pattern=r"^[^\s/@]+:[0-9]{1,5}$(?!\n)")]
+    """The address at which other servers reach the server, as host:port."""
 
 
 class ServerAnswer(Struct, omit_defaults=True):
     """The state of a server after a change, and the log index of that change."""
 
     name: str
-    state: str  # joining | removing | removed | draining | up, or the unchanged previous state
+    """The server's name."""
+    state: str
+    """One of joining, removing, removed, draining, up, or the unchanged previous state."""
     index: int
+    """The Raft log index of the change."""
     generation: int = 1
+    """How many servers of the pool have had this name, including this one."""
 
 
 class LeaderAnswer(Struct):
     """The current leader, its Raft term, and the log index of the leadership transfer request."""
 
     leader: str
+    """The name of the current leader."""
     term: int
+    """The Raft term in which the leader was elected."""
     index: int
+    """The Raft log index of the change."""
 
 
 class Readiness(Struct):
@@ -118,5 +150,8 @@ class Readiness(Struct):
     """
 
     ready: bool
+    """Whether the server may grant seats."""
     state: str
+    """The responding server's state, as one word."""
     detail: str
+    """A human-readable explanation."""

@@ -18,7 +18,11 @@ class UnreachedSite(Struct, frozen=True):
     """A site that its parent could not query."""
 
     site: str
+    """The site's name."""
     reason: str
+    """One of no_contact, no_response, old_release, or busy if callers have exceeded this server's
+    limit of 100 calls to sites per second (30 for guests).
+    """
 
     @property
     def explanation(self) -> str:

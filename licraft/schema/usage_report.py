@@ -9,24 +9,30 @@ OWN_USAGE = "-"
 
 
 class ProductUsage(Struct):
-    """The part of a counted feature's usage that is due to one product, in units.
-
-    `product` is "" for checkouts of the counted feature itself. `peak` is the product's own peak,
-    and `at_peak` is its part of the feature's. `capped` is how many of the `waited` and `denied`
-    requests were held up by the product's cap. `unmet` is the units of the requests that waited or
-    were denied for lack of units, without retries, in the time that the recommendation is based on.
-    """
+    """The part of a counted feature's usage that is due to one product, in units."""
 
     product: str
+    """The product; empty for checkouts of the counted feature itself."""
     peak: int
+    """The most units that the product used at one time."""
     at_peak: int
+    """The product's units at the moment of the feature's peak."""
     unit_hours: float
+    """Units multiplied by hours of use."""
     requests: int
+    """The number of granted requests."""
     waited: int
+    """The number of granted requests that waited for a second or longer."""
     denied: int
+    """The number of denied requests."""
     capped: int
+    """The requests that waited or were denied because of the product's cap."""
     unmet: int
+    """The units waited for or denied for lack of units, without retries (in the busiest month, if
+    the period is over 31 days).
+    """
     advice: str
+    """What to do about the product's cap; empty if it held up no request."""
 
 
 class NamedUsage(Struct):
@@ -38,11 +44,17 @@ class NamedUsage(Struct):
     """
 
     places: int | None
+    """The named-user places that are licensed today."""
     assigned: int | None
+    """The places that are taken today."""
     turned_away: int
+    """The number of people who were denied a place."""
     denied: int
+    """The number of requests that were denied a place."""
     needed: int | None
+    """The assigned places, plus the people who have had no seat since a denial."""
     buy: int | None
+    """How many more places are needed than licensed."""
 
 
 class FeatureNeed(Struct):
@@ -52,81 +64,137 @@ class FeatureNeed(Struct):
     """
 
     feature: str
+    """The feature's name."""
     licensed: int | None
+    """The seats licensed today; null if the feature has been removed."""
     peak: int
+    """The most seats in use at one time."""
     wanted: int
+    """Peak demand: the most seats in use, queued for or denied at one time."""
     enough: int
+    """Seats needed for 99% of requests (busiest month, if over 31 days)."""
     requests: int
+    """The number of granted requests."""
     denied: int
+    """The number of denied requests."""
     buy: int | None
+    """Additional seats needed to reach `enough`; null if data is insufficient."""
     idle: int | None
+    """Seats in service that nobody used; null if in service under a week."""
     advice: str
+    """A one-sentence summary of the figures."""
     licensed_steps: list[int | None]
+    """The licensed seats in each step; null if the log does not say."""
     wanted_steps: list[int]
+    """The peak demand in each step."""
     enough_steps: list[int]
+    """Seats needed for 99% of requests by month; empty for daily steps."""
     growth: int = 0
+    """The yearly growth of demand, in seats; 0 unless the growth is steady."""
     products: list[ProductUsage] | UnsetType = UNSET
+    """The usage by product, which adds up to the feature's; omitted if none."""
     needed_for: list[str] | UnsetType = UNSET
+    """The products that need more units, the neediest first; else omitted."""
     uncounted: bool | UnsetType = UNSET
+    """True if the feature is uncounted today; `licensed` is then null."""
     named_users: NamedUsage | UnsetType = UNSET
+    """The use of named-user places; omitted unless the feature is licensed to named users."""
     in_units: bool | UnsetType = UNSET
+    """True if the figures are units, which pay for products."""
 
 
 class DeniedAsker(Struct):
     """The denied requests of one user on one machine, for one feature, product and reason."""
 
     feature: str
+    """The requested feature."""
     user: str
+    """The user whose requests were denied."""
     host: str
+    """The host from which the requests came."""
     reason: str
+    """The error code of the denial."""
     times: int
+    """The number of denials that this entry represents."""
     first: str
+    """The time of the first denial, in the report's time zone."""
     last: str
+    """The time of the last denial."""
     text: str
+    """The message of the last denial."""
     help: str
+    """A suggested remedy."""
     product: str | UnsetType = UNSET
+    """The product that was requested, if `feature` pays for it."""
     site: str | UnsetType = UNSET
+    """The site that denied the requests; omitted for the pool's own denials."""
 
 
 class DeniedDays(Struct):
     """The requests for seats that were denied between the dates `first` and `last`."""
 
     first: str
+    """The first day."""
     last: str
+    """The last day."""
     total: int
+    """The number of denied requests."""
     askers: list[DeniedAsker]
+    """The 1,000 requesters with the most denials."""
     csv: str
+    """The `askers` as CSV."""
 
 
 class SiteUsage(Struct):
     """The usage of one feature at one site, or at the parent itself if `site` is empty."""
 
     feature: str
+    """The feature's name."""
     site: str
+    """The site; empty for checkouts at the parent itself."""
     peak: int
+    """The most seats in use there at one time."""
     seat_hours: float
+    """Seats multiplied by hours of use."""
     requests: int
+    """The number of granted requests."""
     denied: int
+    """The number of denied requests."""
     product: str | UnsetType = UNSET
+    """The product, if the row has only the units that were paid for it."""
 
 
 class UseSheet(Struct):
     """A one-page usage report: how many seats to buy, unused seats, and denied requests."""
 
     server: str
+    """The server that computed the report."""
     time: str
+    """When the report was computed, in UTC."""
     zone: str
+    """The time zone of the report's days."""
     first: str
+    """The first day of the requested period."""
     last: str
+    """The last day of the requested period."""
     notes: list[str]
+    """Gaps in the usage log, one sentence each."""
     steps: list[str] = []
+    """The days covered by the log, or the months if over 70 days; may be empty."""
     features: list[FeatureNeed] = []
+    """The demand for each feature."""
     csv: str = ""
+    """The features as CSV, with all columns of a usage report."""
     denials: DeniedDays | None = None
+    """Denials of a 7d span or given dates, else of yesterday; null if unknown."""
     products_csv: str | UnsetType = UNSET
+    """The products of all features as CSV; omitted if there are none."""
     sites: list[SiteUsage] | UnsetType = UNSET
+    """The usage by site; omitted if there are none, or one is selected."""
     sites_csv: str | UnsetType = UNSET
+    """The `sites` as CSV."""
     is_partial: bool | UnsetType = UNSET
+    """True for one site's usage, which is not compared with the license."""
 
 
 class Counting(Struct):
@@ -136,24 +204,36 @@ class Counting(Struct):
     """
 
     done: float
+    """The fraction of the usage log that has been read, from 0 to 1."""
     behind: int
+    """The number of reports queued ahead of this one."""
 
 
 class UsageLogFile(Struct):
     """A file of a server's usage log, with the summary that `licraft report` reads instead."""
 
     file: str
+    """The name with which `/v1/usage?file=` returns the file's events."""
     summary: bytes
+    """An internal format, in Base64; empty if the events must be read."""
 
 
 class SiteUsageLog(Struct):
     """What a parent's server has of a site's usage log: the events from `begin` to `until`."""
 
     site: str
+    """The name of the site."""
     begin: str | None = None
+    """The time of the first event; null if there are none."""
     until: str | None = None
+    """The time up to which the log has been uploaded; null if it has not."""
     is_pruned: bool = False
+    """Whether older events have been deleted."""
     is_removed: bool = False
+    """Whether the site has been removed from the pool."""
     is_late: bool = False
+    """Whether the site is out of contact, or over 15 minutes behind."""
     leased: dict[str, int] | None = None
+    """The site's seats by feature; null if it is out of contact."""
     checkouts: bytes = b""
+    """The open checkouts in an internal format, in Base64; may be empty."""

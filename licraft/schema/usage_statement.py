@@ -37,39 +37,58 @@ class StatementGap(Struct, frozen=True):
     """A reason why the figures of a usage statement may be incomplete."""
 
     kind: str
+    """The cause, as a code; later releases may add more."""
     begin: str
+    """The start of the affected time, in UTC."""
     end: str
+    """The end of the affected time, in UTC."""
     count: int = 1
+    """How many events, lines, checkouts, features or incidents it concerns."""
 
 
 class LicensedPeriod(Struct):
     """The licensed seats of a feature, from a point in time until the next period."""
 
     since: str
+    """When this number began to apply, in UTC."""
     seats: int | None
+    """The licensed seats, without overdraft; null if uncounted or unknown."""
     uncounted: bool
+    """Whether the feature had no limit."""
 
 
 class StatementProduct(Struct):
     """The use of a product in one month, as far as it was paid with one counted feature."""
 
     product: str
+    """The name of the product."""
     peak: int
+    """The most seats of the product in use at one time."""
     seat_hours: float
+    """The product's seats multiplied by hours of use."""
     unit_hours: float
+    """The product's part of the feature's `seat_hours`."""
 
 
 class StatementFeature(Struct):
     """The use of a feature in one month. For a feature that pays for products, seats are units."""
 
     feature: str
+    """The feature's name."""
     licensed: list[LicensedPeriod]
+    """The licensed seats at the start of the month, and each change."""
     peak: int
+    """The most seats in use at one time."""
     seat_hours: float
+    """Seats multiplied by hours of use."""
     peak_above: int
+    """The most seats in use above the number licensed at the time."""
     seat_hours_above: float
+    """The part of `seat_hours` above the licensed number."""
     products: list[StatementProduct]
+    """The products that were paid with this feature."""
     named_places: int | UnsetType = UNSET
+    """The most named-user places that were licensed in the month."""
 
 
 class MonthlyUsage(Struct):
@@ -83,14 +102,23 @@ class UsageStatement(Struct):
     """A pool's usage in one calendar month (UTC)."""
 
     version: int
+    """The version of the statement's format."""
     pool: str
+    """The name of the pool."""
     pool_key: str
+    """The public key of the pool."""
     instance: str
+    """The pool's instance ID, which changes with each restore."""
     month: str
+    """The calendar month, in UTC."""
     created: str
+    """When the statement was computed, in UTC."""
     previous: str
+    """The hash of the previous month's statement; empty for the first."""
     features: list[StatementFeature]
+    """The features that were licensed or used in the month."""
     gaps: list[StatementGap]
+    """The reasons why the figures may be incomplete."""
 
     @property
     def is_provisional(self) -> bool:
@@ -102,7 +130,9 @@ class SignedStatement(Struct):
     """A usage statement with the signature of the pool's key."""
 
     statement: UsageStatement
+    """The signed content."""
     signature: str
+    """The Ed25519 signature of the pool's key, in base64url."""
 
 
 def add_months(month: str, count: int) -> str:

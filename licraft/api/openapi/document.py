@@ -15,7 +15,11 @@ from licraft import __version__
 from licraft.api import credentials, routes
 from licraft.api.access import AccessLevel
 from licraft.api.http.response import PROBLEM_TITLES
-from licraft.api.openapi.schemas import annotate_schemas, make_schema_portable
+from licraft.api.openapi.schemas import (
+    annotate_schemas,
+    collect_field_descriptions,
+    make_schema_portable,
+)
 from licraft.api.route_declaration import Parameter, Route
 from licraft.api.routes import CLIENT_ROUTES, ROUTES
 from licraft.api.routes.health import Health
@@ -279,7 +283,7 @@ def build_openapi_document() -> dict[str, Any]:
         "paths": paths,
         "components": {
             "schemas": {
-                **annotate_schemas(components, response_fields),
+                **annotate_schemas(components, collect_field_descriptions(unique), response_fields),
                 "ProblemCode": _error_code_schema(),
             },
             "securitySchemes": {

@@ -15,6 +15,7 @@ class Health(Struct):
     """The response of the liveness probe, which shows only that the process is running."""
 
     alive: bool = True
+    """Whether the process is responding."""
 
 
 def _check_readiness(server: LicenseServer) -> tuple[int, Readiness]:

@@ -62,13 +62,6 @@ ROUTES: tuple[Route, ...] = (
     ),
 )
 
-FIELD_DESCRIPTIONS = {
-    "PoolView.health": "The health verdict, from the most severe alert",
-    "HealthVerdict.severity": "The severity of the most severe alert, or ok if there is none",
-    "HealthVerdict.summary": "The verdict in a few words",
-    "HealthVerdict.code": "The code of the most severe alert if it is critical; otherwise empty",
-}
-
 EXAMPLES: dict[str, Any] = {
     "PoolSettings": {"ttl": 600.0, "shown_as": "Acme Robotics"},
 }

@@ -39,13 +39,6 @@ ROUTES: tuple[Route, ...] = (
     ),
 )
 
-FIELD_DESCRIPTIONS = {
-    "StatementFile.text": "The content of the statement file",
-    "StatementDigest.month": "The statement's calendar month, in UTC",
-    "StatementDigest.hash": "The value of `previous` for the next month's statement",
-    "StatementDigest.is_provisional": "Whether it was written before its month had ended",
-}
-
 EXAMPLES: dict[str, Any] = {
     "StatementFile": {"text": '{"statement": {...}, "signature": "..."}'},
     "StatementDigest": {"month": "2026-10", "hash": "5f" * 32, "is_provisional": False},

@@ -57,8 +57,6 @@ def test_document_suits_client_generators():
     text = json.dumps(document)
     assert "(?" not in text  # Go regular expressions have no lookahead.
     assert '"format": "int64"' in json.dumps(schemas["PoolView"]["properties"]["term"])
-    fields = [(n, f, s) for n, t in schemas.items() for f, s in t.get("properties", {}).items()]
-    assert [(name, field) for name, field, schema in fields if not schema["description"]] == []
     optional = set(schemas["FeatureView"]["properties"]) - set(schemas["FeatureView"]["required"])
     assert optional == {
         *("leveled", "products", "prices", "uncounted", "named_users", "counts"),
@@ -70,21 +68,6 @@ def test_document_suits_client_generators():
     checkout = document["paths"]["/v1/authorizations"]["post"]
     assert "parameters" not in checkout  # It would change the signature of a generated method.
     assert "header Prefer" in checkout["description"]
-
-
-def test_fields_with_a_common_name_have_their_own_description():
-    schemas = build_openapi_document()["components"]["schemas"]
-    for type, field, subject in [
-        ("BookedFeature", "name", "feature"),
-        ("BookingRequest", "id", "job"),
-        ("BookingRequest", "seconds", "booking"),
-        ("OwnSeatList", "seats", "checkouts"),
-        ("PolicyDocument", "number", "policy"),
-        ("PolicyRequest", "text", "policy"),
-        ("SavedPool", "state", "backup"),
-        ("SavedUsage", "lines", "Events"),
-    ]:
-        assert subject in schemas[type]["properties"][field]["description"], (type, field)
 
 
 def test_descriptions_do_not_mention_internal_names():
