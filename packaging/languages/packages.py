@@ -13,7 +13,7 @@ from libraries import HEADER, ROOT, SYSTEMS, Failed, foreign_licenses, run
 
 _RELEASE = re.findall(r'__version__ = "(.*)"', (ROOT / "licraft/__init__.py").read_text())[0]
 VERSION = re.sub(r"(?<=\d)\.?(?=[a-z])", "-", _RELEASE, count=1)
-"""The licraft version in the form that these package managers expect, such as 0.2.0-dev0."""
+"""The licraft version in the form that these package managers expect, such as 0.5.0-dev0."""
 
 PKG_CONFIG = """libdir=${{pcfiledir}}/..
 includedir=${{libdir}}/../../include
