@@ -119,8 +119,7 @@ CLIENT_ROUTES: tuple[Route, ...] = (
         summary="Check out seats of several features, all or nothing",
         details="Takes 1 to 100 features. `version` and `options` apply to every feature, and an "
         "error refers to the first feature that is denied. Each checkout has its own "
-        "token, and its ID is the request's `id` followed by .1, .2 and so on. "
-        "Servers of version 0.1 return 404.",
+        "token, and its ID is the request's `id` followed by .1, .2 and so on.",
         handler=_check_out_all,
         parameters=(_PREFER,),
         request=CheckoutsRequest,
