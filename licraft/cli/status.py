@@ -14,6 +14,7 @@ from licraft.cli.common.errors import QUORUM_HINT
 from licraft.cli.common.fast_http import fetch_json
 from licraft.cli.common.options import PoolOptions, pool_options
 from licraft.cli.common.output import (
+    Columns,
     print_json,
     print_message,
     print_table,
@@ -34,11 +35,15 @@ from licraft.cli.server.listing import SERVER_COLUMNS as SERVERS
 from licraft.errors import NotAuthorized
 from licraft.schema.features import FeatureList, FeatureView
 from licraft.schema.pool import PoolView
+from licraft.schema.servers import ServerView
 from licraft.schema.site_status import ParentView, SiteList, SiteView
 from licraft.util.plurals import format_count
 
 _MAX_FEATURES_SHOWN = _MAX_SITES_SHOWN = 20
-_SERVER_COLUMNS = select_columns(SERVERS, "SERVER", "ROLE", "STATE", "IN USE", "ALLOCATED", "URL")
+_SERVER_COLUMNS: Columns[ServerView] = {
+    **select_columns(SERVERS, "SERVER", "ROLE", "STATE", "IN USE", "ALLOCATED", "URL"),
+    "VERSION": lambda server: server.version or None,
+}
 _FEATURE_COLUMNS = select_columns(
     FEATURES,
     *("FEATURE", "IN USE", "KEPT", "IN SERVICE", "AT PARENT", "AT SITES", "WITHHELD"),
@@ -96,7 +101,7 @@ def print_status(pool: PoolOptions) -> None:
     for concern in sort_by_severity(found):
         click.echo(wrap_to_terminal(f"{'!' if needs_attention(concern) else '*'} {concern.text}"))
     click.echo()
-    print_table(_SERVER_COLUMNS, servers_for_display(seen), ("ROLE", "ALLOCATED"))
+    print_table(_SERVER_COLUMNS, servers_for_display(seen), ("ROLE", "ALLOCATED", "VERSION"))
     if leveled := ", ".join(f"{each.leveled} {each.feature}" for each in features if each.leveled):
         click.echo(wrap_to_terminal(f"Also in use, by leveled products on any server: {leveled}"))
     if isinstance(ends, SiteList):

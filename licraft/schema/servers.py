@@ -83,6 +83,8 @@ class ServerView(Struct, omit_defaults=True):
     """Whether the server only votes; its `state` is then up, and it is not in `priority`."""
     uncounted: bool = False
     """Whether the server grants seats of an uncounted feature."""
+    version: str = ""
+    """The licraft version that the server last ran; omitted if it is not known."""
 
 
 class ClockAnswer(Struct):

@@ -310,6 +310,8 @@ def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
             within = f"{where.rpartition('.')[2]}.{key}"
             if key not in now:
                 yield f"{where}.{key} is gone"
+            elif key == "version" and where.rstrip("0123456789").endswith(".servers."):
+                continue  # A server's licraft version changes with every release.
             elif not CHANGES & {key, f"{where}.{key}".lstrip("."), within} and not (
                 key in GOES_ON and _is_within_an_hour(value, now[key])
             ):

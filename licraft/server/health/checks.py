@@ -9,6 +9,7 @@ from datetime import date
 from msgspec import structs
 from msgspec.structs import replace
 
+from licraft import __version__
 from licraft.alerts.alerts import Value, deduplicate_alerts, make_alert
 from licraft.core.rules.pool_clock import can_set_clock_back
 from licraft.schema.pool import Concern
@@ -154,6 +155,7 @@ class HealthChecks:
             lacks_room=self._usage_log.is_disk_full,
             alerts=found,
             state_alert=self._servers.local_alert(),
+            version=__version__,
         )
 
     def _license_alerts(self) -> Iterator[Concern]:

@@ -11,6 +11,7 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
+from licraft import __version__
 from licraft.alerts import legacy_alerts
 from licraft.alerts.alerts import MAX_CHARS
 from licraft.errors import PeerUnreachable
@@ -23,6 +24,8 @@ from licraft.server.context import ServerContext
 _INTERVAL_S = 2.0
 _RPC_TIMEOUT_S = 2.0
 _MAX_ALERTS = 100
+_VERSION_SINCE = 5
+"""The state version from which servers report their licraft version."""
 
 
 class HealthReport(msgspec.Struct, array_like=True):
@@ -45,6 +48,8 @@ class HealthReport(msgspec.Struct, array_like=True):
     """The server's local alerts, or None in a report from an earlier release."""
     state_alert: Concern | None = None
     """An alert about the server's state, or None if it is serving normally."""
+    version: str = ""
+    """The server's licraft version."""
 
 
 ALERTS_RPC = Rpc(b"trouble:", msgpack_codec(HealthReport), EMPTY, since=3)
@@ -113,6 +118,15 @@ class HealthGossip:
     def last_report(self, server: str) -> HealthReport:
         """Return the last health report from a peer, even if that peer is now down."""
         return self._received.get(server) or HealthReport()
+
+    def find_version(self, server: str) -> str:
+        """Return the licraft version that a member last ran, or "" if it is not known yet."""
+        if server == self._context.name:
+            return __version__
+        member = self._context.state.servers[server]
+        if member.incarnation and member.knows < _VERSION_SINCE:
+            return f"0.{member.knows}"  # Releases 0.1 to 0.4 have the state versions 1 to 4.
+        return self.last_report(server).version
 
 
 def _with_legacy_fields(own: HealthReport, server: str) -> HealthReport:

@@ -6,8 +6,9 @@ import subprocess
 import pytest
 from support.processes import wait_for
 
+from licraft import __version__
 from licraft.client import Client
-from released.upgrade_fixtures import HELD, PATIENCE_S, SEATS
+from released.upgrade_fixtures import HELD, PATIENCE_S, RELEASES, SEATS
 from released.upgrade_fixtures import pool as pool
 from released.upgrade_fixtures import python as python
 
@@ -40,7 +41,14 @@ def has_just_the_other_seats(pool, name):
     assert pool.checkin(name, token)["released"]
 
 
-def test_no_seat_is_lost_and_none_is_granted_twice(python, pool):
+def test_no_seat_is_lost_and_none_is_granted_twice(python, pool, request):
+    versions = dict.fromkeys(pool.names, RELEASES[request.node.callspec.params["python"]])
+
+    def shows_the_versions():
+        asked = next(name for name in pool.names if versions[name] == __version__)
+        servers = pool.get(asked, "/v1/pool")["servers"]
+        return {server["name"]: server.get("version") for server in servers} == versions
+
     def released(config):
         return [*python, "-m", "licraft", "run", "--config", str(config)]
 
@@ -66,6 +74,8 @@ def test_no_seat_is_lost_and_none_is_granted_twice(python, pool):
             pool.stop(restarted)
             pool.start(restarted, run=command)
             pool.wait_ready(within_s=PATIENCE_S)
+            versions[restarted] = versions["alpha"] if command else __version__
+            wait_for(shows_the_versions, PATIENCE_S, "each server's version is shown")
             for name in pool.names:
                 has_just_the_other_seats(pool, name)
             wait_for(lambda: len(pool.holders("beta")) == HELD, PATIENCE_S, "all are listed")

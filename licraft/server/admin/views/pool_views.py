@@ -199,6 +199,7 @@ class PoolViews:
                 generation=server.generation,
                 witness=server.witness,
                 uncounted=not server.drained and any(seats.is_unlimited for seats in unlimited),
+                version=self._trouble.gossip.find_version(server.name),
             )
             for server in state.servers.values()
         ]
