@@ -6,23 +6,24 @@ No user holds two seats at once, so the exit status is 1 if any request is denie
 
 Each row has two ratios to its baseline: of cycles per second, and of cycles per CPU second of the
 pool's servers. A goal is met only if both reach it. `support/controls.py` interleaves the runs. The
-control of the bare pool is a second bare pool.
+control of a baseline is a second pool of the same kind.
 
 * `everything`: the other features use every rule and license model, and such seats are held (see
   `support/full_pool.py`).
 * `limit-cold`: a limit of 2 seats per user. The run follows a pause in which the servers return
-  their shares of the limits, so each user's first checkout waits for a commit. Every other run
-  follows a warm-up, which with a limit lasts 3 s, so that the servers collect shares.
+  their shares of the limits, so each user's first checkout waits for a commit. It is twice as long
+  as the other runs. A faster machine gets past those commits sooner, and so has a higher ratio.
+* `limit-leader`: the same after a warm-up in which every user has had a seat.
 * `limit-nginx`, `limit-haproxy`: behind the shipped proxy files (see `support/proxies.py`). Each
   user has a TLS connection from a loopback address of their own. The baseline is a feature without
   a limit, behind the same proxy.
 
 `--only` selects other rows. With *sticky* users, each user always uses the same server, as
 licraft's clients do. *Roaming* users reach a random server each time, and *new* users have never
-been seen before. `--against` compares plain checkouts with those of another build, such as an
-earlier commit's `build/installed`.
+been seen before. `--against DIR` compares plain and limited checkouts with those of another build,
+such as an earlier commit's `build/installed`. So does `make bench BENCH_AGAINST=DIR`.
 
-Usage: python -m benchmarks.checkout_kinds [--only proof leveled] [--https] [--seconds 2] [--runs 7]
+Usage: python -m benchmarks.checkout_kinds [--only proof leveled] [--https] [--seconds 1] [--runs 7]
        [--against DIR] [--json FILE]
 """
 
@@ -30,10 +31,11 @@ from __future__ import annotations
 
 import argparse
 import math
+import os
 import shutil
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, replace
 from functools import partial
@@ -41,7 +43,13 @@ from pathlib import Path
 
 from benchmarks.support.controls import Ratio, compare, control_name, run_interleaved
 from benchmarks.support.full_pool import SHARED_FEATURE, hold_every_kind_of_seat, install_everything
-from benchmarks.support.load_generator import LoadResult, Workload, median_load, run_load, warm_up_s
+from benchmarks.support.load_generator import (
+    LoadResult,
+    Workload,
+    connect_clients,
+    median_load,
+    run_load,
+)
 from benchmarks.support.proxies import run_proxy
 from benchmarks.support.reporting import make_argument_parser, report_results
 from benchmarks.support.systems import (
@@ -62,11 +70,12 @@ from benchmarks.support.systems import (
 
 _CLIENTS = 64
 _USERS = 2000
-_COOL_DOWN_S = 5.0
+_COOL_DOWN_S = 4.0
 """Until the servers have returned their shares of the limits."""
 _unlimited = partial(Workload, users=_USERS)
 _limited = partial(Workload, LIMITED_FEATURE, _USERS)
 _OTHER_BUILD = "other build"
+_COMPARED_WITH_OTHER_BUILD = ("plain", "limit-cold", "limit-leader")
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,12 +89,14 @@ class CheckoutKind:
     baseline: str = "plain"
     goal: float | None = None
     is_cold: bool = False
+    is_other_build: bool = False
+    is_control: bool = False
 
 
 def _proxy_kinds(proxy: str, name: str) -> dict[str, CheckoutKind]:
     plain, behind = f"plain-{proxy}", partial(CheckoutKind, proxy=proxy)
     return {
-        plain: behind(f"plain behind {name}", _unlimited(pattern="machines"), baseline=""),
+        plain: behind(f"plain behind {name}", _unlimited(pattern="machines"), "bare", baseline=""),
         f"limit-{proxy}": behind(
             f"limit behind {name}", _limited("machines"), baseline=plain, goal=0.3
         ),
@@ -93,8 +104,7 @@ def _proxy_kinds(proxy: str, name: str) -> dict[str, CheckoutKind]:
 
 
 KINDS = {
-    _OTHER_BUILD: CheckoutKind("plain, other build", _unlimited(), _OTHER_BUILD, baseline=""),
-    "plain": CheckoutKind("plain", _unlimited(), "bare", baseline=_OTHER_BUILD),
+    "plain": CheckoutKind("plain", _unlimited(), "bare", baseline=""),
     "everything": CheckoutKind("plain, beside every rule", _unlimited(), "full", goal=0.95),
     "proof": CheckoutKind("proof", _unlimited(proofs=True), "bare", goal=0.5),
     "limit-cold": CheckoutKind("limit, no warm-up", _limited(), goal=0.5, is_cold=True),
@@ -124,37 +134,45 @@ class _Testbed:
 
     def __init__(self, running: ExitStack, https: bool, against: Path | None) -> None:
         self._running, self._https, self._against = running, https, against
-        self._endpoints: dict[tuple[str, str], Endpoint] = {}
-        self._used_at: dict[str, float] = {}
+        self._endpoints: dict[tuple[str, bool, bool], Endpoint] = {}
+        self._used_at: dict[Endpoint, float] = {}
 
-    def start(self, pool: str, proxy: str = "") -> Endpoint:
-        """Return the endpoint of a pool or of its proxy, which is started if necessary."""
-        if (pool, proxy) not in self._endpoints:
-            started = run_proxy(proxy, self.start(pool)) if proxy else self._run_pool(pool)
-            self._endpoints[pool, proxy] = self._running.enter_context(started)
-        return self._endpoints[pool, proxy]
+    def prepare(self, kind: CheckoutKind, seconds: float) -> Callable[[], LoadResult]:
+        """Start what a kind of checkout needs, and return a function that measures one run."""
+        start, key = self._running.enter_context, (kind.pool, kind.is_other_build, kind.is_control)
+        if key not in self._endpoints:
+            self._endpoints[key] = start(self._run_pool(kind))
+        if not kind.proxy:
+            return partial(self._run, kind, self._endpoints[key], seconds)
+        # Thousands of connections that open or close would disturb the neighboring runs.
+        proxy = start(run_proxy(kind.proxy, self._endpoints[key]))
+        return start(
+            connect_clients(
+                "licraft", proxy, _CLIENTS, seconds, workload=kind.workload, warm_up=True
+            )
+        )
 
-    def run(self, kind: CheckoutKind, seconds: float) -> LoadResult:
-        """Measure one run of a kind of checkout."""
+    def _run(self, kind: CheckoutKind, served: Endpoint, seconds: float) -> LoadResult:
         if kind.is_cold:
-            used_at = self._used_at.get(kind.pool, -math.inf)
+            seconds, used_at = 2 * seconds, self._used_at.get(served, -math.inf)
             # A cold run must find no shares from an earlier run.
             time.sleep(max(0.0, used_at + _COOL_DOWN_S - time.monotonic()))
         load = run_load(
-            "licraft",
-            self.start(kind.pool, kind.proxy),
-            _CLIENTS,
-            seconds,
-            workload=kind.workload,
-            warm_up_s=0.0 if kind.is_cold else warm_up_s(kind.workload),
+            "licraft", served, _CLIENTS, seconds, workload=kind.workload, warm_up=not kind.is_cold
         )
-        self._used_at[kind.pool] = time.monotonic()
+        self._used_at[served] = time.monotonic()
         return load
 
     @contextmanager
-    def _run_pool(self, name: str) -> Iterator[Endpoint]:
-        setup = PoolSetup(self._https, proofs=True, prices=name == "priced")
-        if name == "full":
+    def _run_pool(self, kind: CheckoutKind) -> Iterator[Endpoint]:
+        setup = PoolSetup(
+            self._https,
+            proofs=True,
+            user_limit=USER_LIMIT if kind.pool == "limited" else 0,
+            prices=kind.pool == "priced",
+            is_proxied=bool(kind.proxy),
+        )
+        if kind.pool == "full":
             seats = dict.fromkeys((FEATURE, LIMITED_FEATURE, SHARED_FEATURE), SEATS)
             with run_licraft_pool(3, {FEATURE: SEATS}, core=0, setup=setup) as pool:
                 install_everything(pool, seats | {UNITS: UNIT_COUNT})
@@ -166,23 +184,27 @@ class _Testbed:
                         sys.exit("the other features' seats were not held to the end")
             return
         environ = {}
-        if name.startswith(_OTHER_BUILD) and self._against:
+        if kind.is_other_build and self._against:
             environ = {"PYTHONPATH": str(self._against.resolve()), "PYTHONSAFEPATH": "1"}
-        if name == "limited":
-            setup = replace(setup, user_limit=USER_LIMIT, is_proxied=True)
         with run_pinned_licraft(3, environ=environ, setup=setup) as served:
             yield served
+
+
+def _other_build_name(name: str) -> str:
+    return f"{name}, {_OTHER_BUILD}"
 
 
 def plan_trials(names: Sequence[str], *, has_other_build: bool) -> dict[str, CheckoutKind]:
     """Return the kinds with these names, their baselines, and a control for each baseline."""
     names = [*names, "plain"] if has_other_build else names
-    baselines = {KINDS[name].baseline for name in names}
-    trials = {name: kind for name, kind in KINDS.items() if name in {*names, *baselines}}
-    for name in [name for name in trials if name in baselines]:
-        kind = KINDS[name]
+    baselines = {base: KINDS[base] for name in names if (base := KINDS[name].baseline)}
+    for name in _COMPARED_WITH_OTHER_BUILD:
+        if has_other_build and name in names:
+            baselines[_other_build_name(name)] = replace(KINDS[name], is_other_build=True)
+    trials = {name: KINDS[name] for name in names} | baselines
+    for name, kind in baselines.items():
         # Two pools of the same build can differ, so a comparison of pools needs a second pool.
-        trials[control_name(name)] = replace(kind, pool=kind.pool + ("" if kind.proxy else " 2"))
+        trials[control_name(name)] = replace(kind, is_control=True)
     return trials
 
 
@@ -196,21 +218,29 @@ def measure(
 ) -> Results:
     """Measure the kinds of checkout with these names in interleaved runs."""
     trials = plan_trials(names, has_other_build=against is not None)
-    with ExitStack() as running:
-        testbed = _Testbed(running, https, against)
-        for kind in trials.values():
-            testbed.start(kind.pool, kind.proxy)
-        return run_interleaved(
-            {name: partial(testbed.run, kind, seconds) for name, kind in trials.items()}, runs
-        )
+    results: Results = {}
+    for is_proxied in (False, True):  # Idle pools and proxies take CPU time from the others.
+        with ExitStack() as running:
+            testbed = _Testbed(running, https, against)
+            prepared = {
+                name: testbed.prepare(kind, seconds)
+                for name, kind in trials.items()
+                if bool(kind.proxy) == is_proxied
+            }
+            results |= run_interleaved(prepared, runs) if prepared else {}
+    return results
 
 
 def format_rows(results: Mapping[str, Sequence[LoadResult]]) -> list[list[str]]:
     """Return the table's rows. Higher ratios are better."""
     rates = {name: [load.per_s for load in loads] for name, loads in results.items()}
     per_cpu = {name: [1 / load.server_us for load in loads] for name, loads in results.items()}
-    rows = []
+    kinds, rows = list(KINDS.items()), []
     for name, kind in KINDS.items():
+        if (other := _other_build_name(name)) in results:
+            label = f"{kind.label}, against the {_OTHER_BUILD}"
+            kinds.append((name, replace(kind, label=label, baseline=other, goal=None)))
+    for name, kind in kinds:
         if name in results:
             load, ratios = median_load(results[name]), []
             if kind.baseline in results:
@@ -234,13 +264,18 @@ def _format_goal(goal: float | None, ratios: Sequence[Ratio]) -> str:
 
 def _parse_options() -> argparse.Namespace:
     parser = make_argument_parser(__doc__)
-    names = [name for name, kind in KINDS.items() if kind.baseline and name != "plain"]
+    names = [name for name, kind in KINDS.items() if kind.baseline]
     with_goals = [name for name in names if KINDS[name].goal]
-    parser.add_argument("--only", nargs="*", choices=names, default=with_goals)
+    parser.add_argument("--only", nargs="*", choices=names, default=[*with_goals, "limit-leader"])
     parser.add_argument("--https", action="store_true", help="for the rows without a proxy")
-    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each run")
+    parser.add_argument("--seconds", type=float, default=1.0, help="duration of each run")
     parser.add_argument("--runs", type=int, default=7)
-    parser.add_argument("--against", type=Path, help="directory of another build")
+    parser.add_argument(
+        "--against",
+        type=Path,
+        default=os.environ.get("BENCH_AGAINST") or None,
+        help="directory of another build",
+    )
     options = parser.parse_args()
     if options.against and not (options.against / "licraft").is_dir():
         parser.error(f"--against: {options.against} contains no licraft package")
@@ -261,7 +296,8 @@ def main() -> None:
     )
     what = (
         f"Pool of 3 over {'https' if options.https else 'http'}, {_CLIENTS} clients, {_USERS:,} "
-        f"users, medians of {options.runs} interleaved runs of {options.seconds:g} s:"
+        f"users, medians of {options.runs} interleaved runs of {options.seconds:g} s "
+        f"({2 * options.seconds:g} s without a warm-up):"
     )
     heads = ["Checkout", "Cycles/s", "CPU µs", "Rate ratio", "CPU ratio", "Goal", "Clients busy"]
     found = {name: [asdict(load) for load in loads] for name, loads in results.items()}

@@ -31,7 +31,7 @@ from benchmarks.support import other_systems
 from benchmarks.support.comparison_report import Document, format_summary, render_report
 from benchmarks.support.comparison_setups import BASELINE, COMPARISONS, SystemSetup
 from benchmarks.support.controls import control_name, run_interleaved
-from benchmarks.support.load_generator import run_load, warm_up_s
+from benchmarks.support.load_generator import run_load
 from benchmarks.support.reporting import describe_machine, format_machine_line
 from benchmarks.support.systems import Endpoint
 
@@ -44,12 +44,9 @@ def _measure_table(name: str, systems: Sequence[str], options: argparse.Namespac
     setups = {each.name: each for each in comparison.setups if each.system in ("licraft", *systems)}
     fields = [setup.report_fields() for setup in setups.values()]
     setups[control_name(BASELINE)] = setups[BASELINE]
-    connections = options.connections or comparison.connections
     with ExitStack() as running:
         trials = {
-            trial: partial(
-                _measure_run, setup, running.enter_context(setup.start()), connections, options
-            )
+            trial: partial(_measure_run, setup, running.enter_context(setup.start()), options)
             for trial, setup in setups.items()
         }
         results = run_interleaved(trials, options.runs)
@@ -64,13 +61,11 @@ def _measure_table(name: str, systems: Sequence[str], options: argparse.Namespac
 
 
 def _measure_run(
-    setup: SystemSetup, served: Endpoint, connections: Sequence[int], options: argparse.Namespace
+    setup: SystemSetup, served: Endpoint, options: argparse.Namespace
 ) -> list[dict[str, object]]:
     """Return the result for each number of connections."""
-    run = partial(
-        run_load, setup.system, served, workload=setup.workload, warm_up_s=warm_up_s(setup.workload)
-    )
-    loads = {count: run(count, options.seconds) for count in connections}
+    run = partial(run_load, setup.system, served, workload=setup.workload, warm_up=True)
+    loads = {count: run(count, options.seconds) for count in options.connections}
     return [{"connections": n, "per_s": load.per_s} | asdict(load) for n, load in loads.items()]
 
 
@@ -89,7 +84,7 @@ def _parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n")[0])
     parser.add_argument("--tables", nargs="+", choices=list(COMPARISONS), default=list(COMPARISONS))
     parser.add_argument("--only", nargs="+", choices=sorted(systems), default=_DEFAULT_SYSTEMS)
-    parser.add_argument("--connections", type=int, nargs="+", help="default: 64; plain also 1")
+    parser.add_argument("--connections", type=int, nargs="+", default=[64])
     parser.add_argument("--seconds", type=float, default=1.0, help="duration of each measurement")
     parser.add_argument("--runs", type=int, default=7)
     parser.add_argument("--out", type=Path, default=Path("build/bench"), help="output directory")

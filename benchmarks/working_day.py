@@ -15,10 +15,11 @@ includes a TCP connection and a full TLS handshake. When all users have arrived,
 killed with `kill -9`. The *failover* lasts until its last seat has been taken over. The jobs
 continue until the pool has reclaimed the dead server's seats.
 
-Three smaller pools go through the same day at the same time: one with a tenth of the users, its
-control, and one without users. The last shows the fixed CPU cost, which would otherwise hide a
-growing cost per user. The exit status is 1 if a seat is lost, a proof is invalid, or a request
-fails outside the failover.
+That pool has the machine to itself. Afterward, three smaller pools go through the arrivals
+together: one with a tenth of the users, its control, and one without users. The last shows the
+fixed CPU cost, which would otherwise hide a growing cost per user. CPU time is counted until
+all users have arrived. The exit status is 1 if a seat is lost, a proof is invalid, or a
+request fails outside the failover.
 
 Usage: python -m benchmarks.working_day [--users 5000] [--arrival 300] [--alone] [--json FILE]
 """
@@ -122,6 +123,7 @@ class DayResult:
     seats_at_kill: int
     seats_lost: int
     failover_s: float
+    least_valid_s: float
     latencies_ms: dict[str, SampleStats]
     denied: int
     not_granted_in_failover: dict[str, int]
@@ -204,52 +206,49 @@ def _count_missing_offline_seats(pool: Cluster, url: str, ids: Sequence[str]) ->
 
 
 def _run_day(
-    pool: Cluster, site: Cluster, users: int, arrival_s: float, ttl_s: int, turn: _Turn
+    pool: Cluster,
+    site: Cluster,
+    users: int,
+    arrival_s: float,
+    ttl_s: int,
+    ready: threading.Barrier,
+    *,
+    kills: bool,
 ) -> DayResult:
-    after_kill_s, (site_url,) = ttl_s + _RECLAIM_MARGIN_S, site.urls.values()
+    after_kill_s, (site_url,) = ttl_s + _RECLAIM_MARGIN_S if kills else 0.0, site.urls.values()
     urls = list(pool.urls.values())
     demand = plan_demand(users, arrival_s, arrival_s + after_kill_s, urls, site_url)
     install_everything(pool, demand.count_seats())
     _join_site(pool, site)
     victim_url = f"https://{pin_leader(pool).address}"
-    victim = next(pool.nodes[name] for name, url in pool.urls.items() if url == victim_url)
+    victim = next(name for name, url in pool.urls.items() if url == victim_url)
     survivor_url = next(url for url in urls if url != victim_url)
     pids = [node.pid for node in (*pool.nodes.values(), *site.nodes.values())]
     with ExitStack() as running:
         python = running.enter_context(hold_every_kind_of_seat(pool, victim_url))
         observed = running.enter_context(run_observers(pool, survivor_url, victim_url))
-        turn.wait()
+        ready.wait()
         began_s, cpu_s = time.monotonic(), -cpu_time_s(pids)
-        at_pool = running.enter_context(run_go_holders(pool, demand.at_pool, timed=True))
+        at_pool = running.enter_context(
+            run_go_holders(pool, demand.at_pool, timed=True, victim=victim)
+        )
         at_site = running.enter_context(run_go_holders(site, demand.at_site, timed=True))
         offline = _check_out_offline_seats(pool, survivor_url, demand)
         # The kill comes at the peak, just after the last user has arrived.
         time.sleep(max(0.0, began_s + arrival_s + 1 - time.monotonic()))
 
         seats_at_kill = sum(holders.report(reset=True).held for holders in (at_pool, at_site))
-        cpu_s += cpu_time_s([victim.pid])
-        victim.kill()
-        # A fixed time, so that every pool's CPU time covers the same period.
+        cpu_s += cpu_time_s(pids)
+        if kills:
+            pool.nodes[victim].kill()
+        # Any seat that is not taken over expires within this time.
         time.sleep(after_kill_s)
 
-        cpu_s += cpu_time_s([pid for pid in pids if pid != victim.pid])
         reports = at_pool.report_with_checkouts(), at_site.report_with_checkouts()
         lost = python.count_lost() + _count_missing_offline_seats(pool, survivor_url, offline)
-    result = summarize_day(users, cpu_s, seats_at_kill, lost, *reports)
+    result = summarize_day(users, cpu_s, seats_at_kill, lost, *reports, was_killed=kills)
     result.violations.extend(observed.find_problems())
     return result
-
-
-@dataclass(frozen=True, slots=True)
-class _Turn:
-    """Starts a day when all pools are ready, after a delay that keeps their kills apart."""
-
-    ready: threading.Barrier
-    delay_s: float
-
-    def wait(self) -> None:
-        self.ready.wait()
-        time.sleep(self.delay_s)  # No two pools may fail over at the same time.
 
 
 def summarize_day(
@@ -259,16 +258,18 @@ def summarize_day(
     others_lost: int,
     at_pool: HolderReport,
     at_site: HolderReport,
+    *,
+    was_killed: bool = True,
 ) -> DayResult:
     """Combine the Go clients' reports, whose times are relative to the kill."""
-    failover_s = at_pool.last_move_s
+    failover_s = at_pool.last_takeover_s
     took_ms: dict[str, list[float]] = {
         kind: [] for kind in (_ALL, _CONNECTED, *_KINDS.values(), "at the site", _FAILOVER)
     }
     problems, failover_problems = Counter[str](), Counter[str]()
 
     def add(checkout: TimedCheckout, kind: str) -> None:
-        in_failover = -checkout.took_ms / 1e3 <= checkout.at_s <= failover_s
+        in_failover = was_killed and -checkout.took_ms / 1e3 <= checkout.at_s <= failover_s
         if checkout.problem:
             (failover_problems if in_failover else problems)[checkout.problem] += 1
         elif in_failover:
@@ -288,7 +289,7 @@ def summarize_day(
         f"{lost} seats were lost: {at_pool.lost} {at_site.lost}": lost > 0,
         "proofs were missing or invalid": at_pool.bad_proofs + at_site.bad_proofs > 0,
         f"checkouts failed outside the failover: {dict(problems)}": bool(problems),
-        "no seat was taken over, so the kill tested nothing": users > 0 and not at_pool.moved,
+        "no seat was taken over, so the kill tested nothing": was_killed and not failover_s,
     }
     return DayResult(
         users,
@@ -296,6 +297,7 @@ def summarize_day(
         seats_at_kill,
         lost,
         failover_s,
+        at_pool.least_valid_s,
         {kind: SampleStats.from_values(each) for kind, each in took_ms.items() if each},
         denied,
         dict(failover_problems),
@@ -303,15 +305,16 @@ def summarize_day(
     )
 
 
-def measure(users: Mapping[str, int], arrival_s: float, ttl_s: int = 60) -> dict[str, DayResult]:
+def measure(
+    users: Mapping[str, int], arrival_s: float, ttl_s: int = 60, *, kills: bool = True
+) -> dict[str, DayResult]:
     """Run a day for each number of users, all at the same time."""
     build_go_program("holders")
     ready = threading.Barrier(len(users))
 
     def run(name: str, pool: Cluster, site: Cluster) -> DayResult:
         try:
-            turn = _Turn(ready, 2.0 * list(users).index(name))
-            return _run_day(pool, site, users[name], arrival_s, ttl_s, turn)
+            return _run_day(pool, site, users[name], arrival_s, ttl_s, ready, kills=kills)
         except BaseException:
             ready.abort()
             raise
@@ -340,14 +343,15 @@ def format_costs(days: Mapping[str, DayResult]) -> str:
 
 
 def _format_outcome(day: DayResult) -> str:
-    text = (
-        f"{day.users:,} users: {day.seats_lost} of {day.seats_at_kill:,} checkouts lost, "
-        f"{day.denied} denied; the failover took {day.failover_s:.1f} s, with "
-        f"{day.not_granted_in_failover or 'no'} failed or denied checkouts"
-    )
     p99_ms = day.latencies_ms[_ALL].p99
     goal = "met" if p99_ms < P99_GOAL_MS else "missed"
-    return f"{text}; p99 {p99_ms:.1f} ms (goal {P99_GOAL_MS:g} ms: {goal})."
+    return (
+        f"{day.seats_lost} of {day.seats_at_kill:,} checkouts were lost, and {day.denied} denied.\n"
+        f"The last seat was taken over after {day.failover_s:.1f} s, and every renewed seat had at "
+        f"least {day.least_valid_s:.1f} s left.\n"
+        f"Failed or denied during the failover: {day.not_granted_in_failover or 'none'}.\n"
+        f"The p99 is {p99_ms:.1f} ms (goal {P99_GOAL_MS:g} ms: {goal})."
+    )
 
 
 def main() -> None:
@@ -360,10 +364,11 @@ def main() -> None:
     options = parser.parse_args()
     if options.users < 100:
         parser.error("--users must be at least 100")
-    users, few = {"large": options.users}, options.users // 10
+    days = measure({"large": options.users}, options.arrival, options.ttl)
     if not options.alone:
-        users |= {"small": few, control_name("small"): few, "empty": 0}
-    days = measure(users, options.arrival, options.ttl)
+        few = options.users // 10
+        users = {"small": few, control_name("small"): few, "empty": 0}
+        days |= measure(users, options.arrival, options.ttl, kills=False)
     rows = [
         [kind, f"{ms.count:,}", f"{ms.median:.1f}", f"{ms.p99:.1f}", f"{ms.worst:.0f}"]
         for kind, ms in days["large"].latencies_ms.items()
@@ -371,7 +376,7 @@ def main() -> None:
     what = f"{options.users:,} users arrive within {options.arrival:g} s. Granted checkouts:"
     heads = ["Checkouts", "Count", "Median ms", "p99 ms", "Worst ms"]
     report_results(options, what, heads, rows, {name: asdict(day) for name, day in days.items()})
-    print("", *(_format_outcome(day) for day in days.values() if day.users), sep="\n")
+    print(f"\n{_format_outcome(days['large'])}")
     if not options.alone:
         print(f"\n{format_costs(days)}")
     if violations := [f"{name}: {text}" for name, day in days.items() for text in day.violations]:

@@ -33,11 +33,10 @@ class SystemSetup:
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """One table of results: its setups, and the default numbers of connections."""
+    """One table of results, and its setups."""
 
     title: str
     description: str
-    connections: Sequence[int]
     setups: Sequence[SystemSetup]
 
 
@@ -171,13 +170,11 @@ COMPARISONS = {
         "Production checkouts",
         f"Every system uses TLS, authenticates its clients, and limits each of {_USERS:,} users to "
         f"{systems.USER_LIMIT} seats. licraft also signs a license proof for every checkout.",
-        [64],
         _PRODUCTION_SETUPS,
     ),
     "plain": Comparison(
         "Plain checkouts",
         "Client connections are not encrypted, and there are no proofs and no per-user limits.",
-        [1, 64],
         _PLAIN_SETUPS,
     ),
 }

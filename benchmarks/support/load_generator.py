@@ -12,21 +12,24 @@ import shutil
 import statistics
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Literal
 
 from benchmarks.support.systems import (
     FEATURE,
-    LEVELED_PRODUCT,
     LIMITED_FEATURE,
     Endpoint,
     pin_to_core,
 )
 
 CLIENTS_CORE = 1
+_WARM_UP_S = 0.25
+_VISITS = 2
+"""A server takes shares only once it is busy, so the first users need a second cycle."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,16 +105,38 @@ def run_load(
     *,
     renew: bool = False,
     workload: Workload = MINIMAL,
-    warm_up_s: float = 0.0,
+    warm_up: bool = False,
 ) -> LoadResult:
-    """Have each client repeatedly check a seat out and in, or with `renew`, renew one seat.
+    """Measure one run on new connections. See `connect_clients`."""
+    with connect_clients(
+        system, served, connections, seconds, renew=renew, workload=workload, warm_up=warm_up
+    ) as run:
+        return run()
 
-    Of the warm-up, only the denials and errors count.
+
+@contextmanager
+def connect_clients(
+    system: str,
+    served: Endpoint,
+    connections: int,
+    seconds: float,
+    *,
+    renew: bool = False,
+    workload: Workload = MINIMAL,
+    warm_up: bool = False,
+) -> Iterator[Callable[[], LoadResult]]:
+    """Yield a function that measures a run. The connections stay open between runs.
+
+    Each client repeatedly checks a seat out and in, or with `renew`, renews one seat. Of a warm-up,
+    only the denials and errors count. If licraft has to collect shares of a limit, the warm-up
+    includes cycles by every user, however long that takes.
     """
     command = [str(build_go_program("cycles")), "-system", system, *workload.build_flags(served)]
     command += ["-connections", str(connections), "-seconds", str(seconds)]
-    command += ["-warm-up", str(warm_up_s)]
     command += ["-renew"] if renew else []
+    if warm_up:
+        has_shares = workload.feature == LIMITED_FEATURE and workload.pattern != "new"
+        command += ["-warm-up", str(_WARM_UP_S), "-visits", str(_VISITS if has_shares else 0)]
     with subprocess.Popen(
         pin_to_core(CLIENTS_CORE, command),
         env=os.environ | {"CYCLES_TOKEN": served.token, "GOMAXPROCS": "1"},
@@ -119,16 +144,23 @@ def run_load(
         stdout=subprocess.PIPE,
         text=True,
     ) as clients:
-        assert clients.stdin is not None
         assert clients.stdout is not None
         if not clients.stdout.readline():
             sys.exit(f"{system}: the clients could not connect")
-        before_s = cpu_time_s(served.pids)
-        print("begin", file=clients.stdin, flush=True)
-        if not (line := clients.stdout.readline()):
-            sys.exit(f"{system}: the load generator exited without a result")
-        used_s = cpu_time_s(served.pids) - before_s
-        clients.stdin.close()
+        yield partial(_measure_run, system, served, clients)
+
+
+def _measure_run(system: str, served: Endpoint, clients: subprocess.Popen[str]) -> LoadResult:
+    def request(step: str) -> str:
+        assert clients.stdout is not None
+        print(step, file=clients.stdin, flush=True)
+        line: str = clients.stdout.readline()
+        return line or sys.exit(f"{system}: the load generator exited without a result")
+
+    request("warm up")
+    before_s = cpu_time_s(served.pids)
+    line = request("begin")
+    used_s = cpu_time_s(served.pids) - before_s
     said = json.loads(line)
     for problem in filter(None, (said["denial"], said["error"])):
         print(f"{system}: {problem}", file=sys.stderr)
@@ -142,12 +174,6 @@ def run_load(
         used_s / max(1, said["done"]) * 1e6,
         said["client_cpu_s"] / said["seconds"],
     )
-
-
-def warm_up_s(workload: Workload) -> float:
-    """Return the duration of a warm-up, which is longer if licraft has to collect shares."""
-    has_shares = workload.feature in (LIMITED_FEATURE, LEVELED_PRODUCT)
-    return 3.0 if has_shares and workload.pattern != "new" else 0.3
 
 
 def median_load(loads: Sequence[LoadResult]) -> LoadResult:

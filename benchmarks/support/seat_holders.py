@@ -66,6 +66,7 @@ class HolderReport(msgspec.Struct, rename="pascal"):
     settled: int
     moved: int
     last_move_s: float
+    last_takeover_s: float
     least_valid_s: float
     worst_request_s: float
     worst_renewal_s: float
@@ -126,7 +127,12 @@ def _read_report(process: subprocess.Popen[bytes]) -> HolderReport:
 
 @contextmanager
 def run_go_holders(
-    pool: Cluster, apps: Sequence[App], *, timed: bool = False, released: bool = False
+    pool: Cluster,
+    apps: Sequence[App],
+    *,
+    timed: bool = False,
+    released: bool = False,
+    victim: str = "",
 ) -> Iterator[GoHolders]:
     """Run applications. With `timed`, each makes one checkout; otherwise it insists on a seat."""
     assert pool.ca is not None
@@ -136,6 +142,7 @@ def run_go_holders(
         "Token": pool.client_token,
         "CA": pool.ca.read_text(),
         "VendorKey": base64.b64encode(pool.vendor.public.key.public_bytes_raw()).decode(),
+        "Victim": victim,
         "Timed": timed,
         "Released": released,
     }

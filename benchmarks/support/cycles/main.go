@@ -1,8 +1,9 @@
 // Command cycles is a load generator that checks seats out and in on many connections at once.
 //
 // Every system gets the same load from the same loop; one file per system implements its protocol.
-// The command prints a line once its clients are warm, starts when it reads a line, prints the
-// result as JSON, and keeps its connections open until standard input closes.
+// The command prints a line once it has connected. Each run then takes two lines of input: the first
+// starts the warm-up, whose end prints a line, and the second starts the measurement, whose result is
+// printed as JSON. The connections stay open until standard input closes.
 package main
 
 import (
@@ -13,7 +14,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"math/rand"
 	"net"
 	"os"
@@ -112,13 +112,15 @@ func main() {
 	connections := flag.Int("connections", 64, "clients, each with a connection of its own")
 	seconds := flag.Float64("seconds", 3, "duration of the run")
 	warmUp := flag.Float64("warm-up", 0, "seconds of load before the run, of which only failures count")
+	visits := flag.Int("visits", 0, "the warm-up begins with this many cycles by every user")
 	renew := flag.Bool("renew", false, "check out one seat per client and renew it repeatedly")
 	flag.Parse()
 	dial, known := dials[*system]
 	if !known {
 		fail(fmt.Errorf("unknown system %q", *system))
 	}
-	time.AfterFunc(duration(*warmUp+*seconds)+patience, func() {
+	timeout := duration(*warmUp+*seconds) + patience
+	watchdog := time.AfterFunc(timeout, func() {
 		fail(fmt.Errorf("%s does not answer", *system))
 	})
 	addresses := strings.Split(*address, ",")
@@ -169,25 +171,34 @@ func main() {
 		all.Wait()
 		return counts
 	}
-	var failures []count
-	if *warmUp > 0 {
-		for _, c := range run(*warmUp) {
-			failures = append(failures, count{refused: c.refused, denial: c.denial, err: c.err})
+	fmt.Println("connected")
+	input := bufio.NewScanner(os.Stdin)
+	for watchdog.Stop(); input.Scan(); watchdog.Stop() {
+		watchdog.Reset(timeout)
+		var failures []count
+		warm := func(seconds float64) {
+			for _, c := range run(seconds) {
+				failures = append(failures, count{refused: c.refused, denial: c.denial, err: c.err})
+			}
+		}
+		for visit := 0; visit < *visits; visit++ {
+			users.visitAll(func() { warm(patience.Seconds()) })
+		}
+		if *warmUp > 0 {
+			warm(*warmUp)
+		}
+		fmt.Println("warm")
+		if !input.Scan() {
+			return
+		}
+		before, began := processorTime(), time.Now()
+		found := sum(append(run(*seconds), failures...))
+		found.Seconds = time.Since(began).Seconds()
+		found.Processor = (processorTime() - before).Seconds()
+		if err := json.NewEncoder(os.Stdout).Encode(found); err != nil {
+			fail(err)
 		}
 	}
-	fmt.Println("connected")
-	input := bufio.NewReader(os.Stdin)
-	if _, err := input.ReadString('\n'); err != nil {
-		fail(err)
-	}
-	before, began := processorTime(), time.Now()
-	found := sum(append(run(*seconds), failures...))
-	found.Seconds = time.Since(began).Seconds()
-	found.Processor = (processorTime() - before).Seconds()
-	if err := json.NewEncoder(os.Stdout).Encode(found); err != nil {
-		fail(err)
-	}
-	_, _ = io.Copy(io.Discard, input)
 }
 
 func duration(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
@@ -211,6 +222,9 @@ func trust(file string) (*tls.Config, error) {
 func cycle(client Client, place Place, users *population, end time.Time) (c count) {
 	for began := time.Now(); began.Before(end); began = time.Now() {
 		user := users.acquire(place)
+		if user == nil && users.unvisited != nil {
+			break
+		}
 		taken, err := client.Take(user)
 		if err != nil && !errors.As(err, &c.denial) {
 			c.err = err

@@ -35,9 +35,10 @@ func (u *User) holder(place Place) string {
 // population hands out users. A user is in at most one cycle at a time, so no per-user limit can
 // legitimately deny a checkout.
 type population struct {
-	users   []*User
-	pattern string
-	servers int
+	users     []*User
+	pattern   string
+	servers   int
+	unvisited []chan *User // by server, during `visitAll`
 }
 
 // newPopulation creates `count` users. With a count of 0, every client is the same user.
@@ -89,10 +90,27 @@ func (m *machines) Take(user *User) (bool, error) {
 	return m.Client.Take(user)
 }
 
+// visitAll runs a load in which `acquire` returns every user once, and then nil.
+func (p *population) visitAll(load func()) {
+	for server := 0; server < p.servers; server++ {
+		users := make(chan *User, len(p.users))
+		for number := server; number < len(p.users); number += p.servers {
+			users <- p.users[number]
+		}
+		close(users)
+		p.unvisited = append(p.unvisited, users)
+	}
+	load()
+	p.unvisited = nil
+}
+
 // acquire returns the user for a client's next cycle, or nil if there are no distinct users.
 func (p *population) acquire(place Place) *User {
 	if len(p.users) == 0 {
 		return nil
+	}
+	if p.unvisited != nil {
+		return <-p.unvisited[place.Number%p.servers]
 	}
 	if p.pattern == "new" {
 		return newUser(fmt.Sprintf("%016x", place.Random.Uint64()), place.Random)

@@ -26,6 +26,7 @@ type client struct {
 	connectFactor float64
 
 	id, token   string
+	issuer      string // the name of the server that issued the token
 	home, owner string // the URL for the next heartbeat, and the name of the seat's server
 	sentAt      float64
 	ttlS        float64
@@ -177,7 +178,7 @@ func (c *client) checkOut(id string, waitS float64) (problem string, connectedAt
 	}
 	c.updateServers(grant.Servers)
 	c.id, c.token, c.owner, c.home = grant.ID, grant.Token, grant.Server, got.url
-	c.sentAt, c.ttlS = got.sentAt, grant.TTL
+	c.issuer, c.sentAt, c.ttlS = grant.Server, got.sentAt, grant.TTL
 	c.dueAt = c.sentAt + heartbeatDelay(c.ttlS, firstHeartbeatEarly)
 	c.overdueAt = c.dueAt
 	return "", connectedAt

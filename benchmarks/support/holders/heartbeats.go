@@ -291,11 +291,14 @@ func (a *attempt) handleRenewedResult(got response, r result) {
 		if r.Token != "" && r.Token != a.token {
 			report.Moved++
 			report.LastMoveS = now() - markS
+			if a.issuer == config.Victim {
+				report.LastTakeoverS = report.LastMoveS
+			}
 		}
 	})
 	a.id, a.home, a.sentAt, a.ttlS = r.ID, got.url, max(a.sentAt, got.sentAt), r.TTL
 	if r.Token != "" {
-		a.token = r.Token
+		a.token, a.issuer = r.Token, r.Server
 	}
 	if r.Server != "" {
 		a.owner = r.Server

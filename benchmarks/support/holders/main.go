@@ -25,6 +25,7 @@ type Config struct {
 	Token     string
 	CA        string // PEM
 	VendorKey []byte // the vendor's raw Ed25519 public key
+	Victim    string // the name of the server that will be killed
 	First     int    // the number of this process's first client
 	Apps      []App
 	Timed     bool // each client makes one timed checkout, instead of retrying until it has a seat
@@ -56,6 +57,7 @@ type Report struct {
 	Settled       int            // seats whose last heartbeat was a plain renewal, since the mark
 	Moved         int            // seats that got a new token
 	LastMoveS     float64        // seconds from the mark to the last such move
+	LastTakeoverS float64        // the same for the last seat that moved away from the victim
 	LeastValidS   float64        // the least validity that a seat had left at its renewal
 	WorstRequestS float64        // the slowest response, including its connection
 	WorstRenewalS float64        // the longest time from a due heartbeat to the seat's renewal

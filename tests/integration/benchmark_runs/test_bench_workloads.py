@@ -4,6 +4,7 @@ import json
 import shutil
 import socketserver
 import threading
+from collections import Counter
 from contextlib import ExitStack
 from dataclasses import replace
 
@@ -42,7 +43,7 @@ class _RecordingHandler(socketserver.StreamRequestHandler):
             self.wfile.write(head % (201 if is_checkout else 200, len(_RESPONSE)) + _RESPONSE)
 
 
-def _record_checkouts(kind, sources=None):
+def _record_checkouts(kind, sources=None, *, only_warm_up=False):
     """Run one kind of checkout against three mock servers. Server 0 is the leader."""
     checkouts, addresses = [], []
     with ExitStack() as stack:
@@ -56,6 +57,9 @@ def _record_checkouts(kind, sources=None):
             addresses.append(f"127.0.0.1:{server.server_address[1]}")
         served = Endpoint(addresses[0], (), followers=tuple(addresses[1:]), vendor=_VENDOR)
         workload = replace(KINDS[kind].workload, users=_USERS)
+        if only_warm_up:
+            run_load("licraft", served, 3, 0.0, workload=workload, warm_up=True)
+            return checkouts
         # Enough checkouts that a user is missed by chance less than once in a billion runs.
         while len(checkouts) < 30 * _USERS:
             assert run_load("licraft", served, 3, 0.1, workload=workload).errors == 0
@@ -84,6 +88,14 @@ def test_behind_a_proxy_each_user_has_an_address_of_their_own():
     _record_checkouts("limit-nginx", sources)
     pairs = {(user, host) for user, (host, _) in sources}
     assert len(pairs) == len({host for _, host in pairs}) == _USERS
+
+
+@pytest.mark.parametrize("kind", ["limit-leader", "limit-sticky", "limit-nginx"])
+def test_a_warm_up_reaches_every_user_however_short_its_time(kind, monkeypatch):
+    monkeypatch.setattr("benchmarks.support.load_generator._WARM_UP_S", 0)
+    checkouts = _record_checkouts(kind, only_warm_up=True)
+    visits = Counter((server, body["client"]["user"]) for server, body in checkouts)
+    assert list(visits.values()) == [2] * _USERS
 
 
 def test_a_new_user_is_never_seen_again():

@@ -112,12 +112,12 @@ def test_another_system_is_compared_with_licraft_and_its_control():
 
 
 def test_each_baseline_has_a_control_and_that_of_a_pool_is_a_second_pool():
-    trials = plan_trials(["limit-nginx", "proof"], has_other_build=True)
-    assert {name: kind.pool for name, kind in trials.items() if "control" in name} == {
-        "other build, control": "other build 2",
-        "plain, control": "bare 2",
-        "plain-nginx, control": "limited",
+    trials = plan_trials(["limit-nginx", "limit-cold"], has_other_build=True)
+    baselines = ("plain", "plain-nginx", "plain, other build", "limit-cold, other build")
+    assert {name: kind for name, kind in trials.items() if kind.is_control} == {
+        f"{name}, control": replace(trials[name], is_control=True) for name in baselines
     }
+    assert all(kind.is_other_build == ("other build" in name) for name, kind in trials.items())
 
 
 @pytest.mark.parametrize(

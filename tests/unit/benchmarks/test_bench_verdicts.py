@@ -19,7 +19,7 @@ def _report(*checkouts, **fields):
 
 
 def _summarize(*checkouts, others_lost=0, **fields):
-    at_pool = _report(*checkouts, **{"moved": 1, "last_move_s": 20.0} | fields)
+    at_pool = _report(*checkouts, **{"last_takeover_s": 20.0, "last_move_s": 48.0} | fields)
     return summarize_day(100, 1.0, 100, others_lost, at_pool, _report())
 
 
@@ -42,7 +42,8 @@ def test_a_request_may_fail_only_during_the_failover():
 
 
 @pytest.mark.parametrize(
-    "fault", [{"lost": {"expired": 1}}, {"others_lost": 1}, {"bad_proofs": 1}, {"moved": 0}]
+    "fault",
+    [{"lost": {"expired": 1}}, {"others_lost": 1}, {"bad_proofs": 1}, {"last_takeover_s": 0}],
 )
 def test_a_lost_seat_a_bad_proof_and_a_harmless_kill_are_violations(fault):
     assert len(_summarize(**fault).violations) == 1
