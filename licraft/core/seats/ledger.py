@@ -89,18 +89,26 @@ class CheckoutLedger:
         return self._count + len(self.departing)
 
     def __iter__(self) -> Iterator[LedgerCheckout]:
-        for part in self.iter_batches():
+        for part in self.iter_batches(1):
             yield from part
 
-    def iter_batches(self) -> Iterator[list[LedgerCheckout]]:
+    def iter_batches(self, min_size: int = 0) -> Iterator[list[LedgerCheckout]]:
         """Yield all checkouts in small batches. The ledger may change between batches.
 
-        A checkout that stays in the ledger throughout appears in exactly one batch.
+        A checkout that stays in the ledger throughout appears in exactly one batch. All batches but
+        the last have at least `min_size` checkouts. Without that, even a small ledger may have
+        thousands of batches, most of them empty.
         """
+        part: list[LedgerCheckout] = []
         for key in list(self._by_token):
-            part = list(self._by_token.get(key, {}).values())
             if self.departing:
-                part = [c for c in self.departing.values() if c.token[:2] == key] + part
+                part += [c for c in self.departing.values() if c.token[:2] == key]
+            if shard := self._by_token.get(key):
+                part += shard.values()
+            if len(part) >= min_size:
+                yield part
+                part = []
+        if part:
             yield part
 
     def get(self, id: str) -> LedgerCheckout | None:

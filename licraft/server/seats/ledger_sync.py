@@ -164,7 +164,7 @@ class LedgerSync:
         if self._last_target != target:
             self._report_number = 0
             batches = _split_into_reports(
-                {a.id: a for a in part} for part in self._grants.ledger.iter_batches()
+                {a.id: a for a in part} for part in self._grants.ledger.iter_batches(_CHUNK // 2)
             )
         self._last_target = target
         items = next(batches, [])

@@ -167,12 +167,13 @@ def test_no_expiry_is_delayed_much_while_very_many_checkouts_expire():
     assert waited_s < 10.0
 
 
-def test_batches_include_every_checkout_that_stays_while_the_ledger_changes():
+@pytest.mark.parametrize("min_size", [0, 1, 50])
+def test_batches_include_every_checkout_that_stays_while_the_ledger_changes(min_size):
     record = CheckoutLedger()
     for number in range(3000):
         granted(record, str(number), 100.0)
     found = []
-    for turn, part in enumerate(record.iter_batches()):
+    for turn, part in enumerate(record.iter_batches(min_size)):
         found += [checkout.id for checkout in part]
         record.begin_handover(str(turn))
         record.remove(str(1000 + turn))

@@ -74,7 +74,7 @@ from licraft.util.plurals import format_count
 from licraft.util.text_input import normalize_nfc
 
 _INDEX_WAIT_S = 5.0
-_LINES_AT_ONCE = 250
+_LINES_AT_ONCE = 100
 _FEATURES_AT_ONCE = 50
 
 
@@ -442,9 +442,11 @@ class PoolViews:
         parts = await asyncio.gather(
             *(self._reports.query_checkouts(replace(wanted, server=name)) for name in names)
         )
-        lines: list[tuple[float, AuthorizationView]] = []
+        lines: list[tuple[float, str, ReportedCheckout]] = []
         for name, part in zip(names, parts, strict=True):
-            lines += await self._build_checkout_views(name, part, wanted)
+            lines += [
+                (each.granted_at_s, name, each) for each in await _filter_checkouts(part, wanted)
+            ]
         if limit:
             lines.sort(key=itemgetter(0))
         listed = lines[:most]
@@ -453,7 +455,7 @@ class PoolViews:
         goes_on = truncated and 0 < limit == len(listed) and listed[-1][0] > from_s
         left_out = [part.total - len(part.checkouts) for part in parts if part.truncated]
         return AuthorizationList(
-            authorizations=[view for _, view in listed],
+            authorizations=await self._build_checkout_views(listed),
             truncated=truncated,
             as_of={
                 name: None if part.as_of_s is None else format_timestamp(part.as_of_s)
@@ -464,22 +466,16 @@ class PoolViews:
         )
 
     async def _build_checkout_views(
-        self, name: str, part: CheckoutQueryResult, wanted: CheckoutQuery
-    ) -> list[tuple[float, AuthorizationView]]:
-        """Return the grant time and view of each matching checkout that a server has reported."""
-        silent_s, from_s = wanted.silent_s, wanted.from_s
-        lines: list[tuple[float, AuthorizationView]] = []
-        for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
-            lines += [
-                (line.granted_at_s, _build_checkout_view(name, line, self._context.state))
-                for line in part.checkouts[start : start + _LINES_AT_ONCE]
-                # Servers of older releases do not apply the filter.
-                if wanted.matches_client(line.client)
-                and (not silent_s or line.heard_at_s <= (part.as_of_s or 0) - silent_s)
-                and line.granted_at_s >= from_s
+        self, lines: list[tuple[float, str, ReportedCheckout]]
+    ) -> list[AuthorizationView]:
+        views: list[AuthorizationView] = []
+        for start in range(0, len(lines), _LINES_AT_ONCE):
+            views += [
+                _build_checkout_view(server, line, self._context.state)
+                for _, server, line in lines[start : start + _LINES_AT_ONCE]
             ]
             await asyncio.sleep(0)  # Yield so that checkouts are not delayed.
-        return lines
+        return views
 
     # -- license and audit -----------------------------------------------------------------
 
@@ -554,6 +550,23 @@ def _current_borrow_source(borrow: PendingBorrow, leader: str | None) -> str | N
 
 def _format_date(day: date | None) -> str | None:
     return day.isoformat() if day else None
+
+
+async def _filter_checkouts(
+    part: CheckoutQueryResult, wanted: CheckoutQuery
+) -> list[ReportedCheckout]:
+    """Apply a query's filters to its result, because servers of older releases do not."""
+    found: list[ReportedCheckout] = []
+    for start in range(0, len(part.checkouts), _LINES_AT_ONCE):
+        found += [
+            line
+            for line in part.checkouts[start : start + _LINES_AT_ONCE]
+            if wanted.matches_client(line.client)
+            and (not wanted.silent_s or line.heard_at_s <= (part.as_of_s or 0) - wanted.silent_s)
+            and line.granted_at_s >= wanted.from_s
+        ]
+        await asyncio.sleep(0)  # Yield so that checkouts are not delayed.
+    return found
 
 
 def _build_checkout_view(

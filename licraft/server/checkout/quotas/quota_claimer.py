@@ -560,7 +560,7 @@ class QuotaClaimer:
     def _iter_missing_claims(self) -> Iterator[list[_MissingClaim | None]]:
         """Yield batches of the quota claims that local, offline or booked checkouts lack."""
         may_need_claims = cache(self._may_need_claims)  # A recount starts a new scan.
-        for part in self._grants.ledger.iter_batches():
+        for part in self._grants.ledger.iter_batches(_SCAN_BATCH_SIZE // 10):
             held = self._state.rights.held
             yield [
                 self._missing_claim_for_checkout(each)
@@ -685,10 +685,13 @@ class QuotaClaimer:
         some = list(islice(self._stale_claim_scan, _SCAN_BATCH_SIZE))
         if not some:
             self._stale_claim_scan = iter(list(self._state.rights.held))
+        name, held = self._context.name, self._state.rights.held
         kept = self._state.kept  # The state machine ends the claims of leased seats.
         some = [id for id in some if not (id in kept and id.startswith(SITE_ID_PREFIX))]
-        self.release_stale_claims([id for id in some if id not in self.shares.by_id])
-        for id in some if self._state.rights.groups else ():
+        own = [id for id in some if name in held.get(id, _NO_CLAIM).servers]
+        shares, find = self.shares.by_id, self._grants.ledger.get
+        self.release_stale_claims([id for id in own if id not in shares and find(id) is None])
+        for id in [id for id in some if held.get(id, _NO_CLAIM).product is not None]:
             self._grants.update_leveled_units(id)  # A snapshot or a restart brings no events.
 
     def _is_claim_stale(self, id: str) -> bool:
