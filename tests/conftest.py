@@ -1,5 +1,6 @@
 """Shared pytest configuration: fixed random seeds, virtual or real time, and worker scheduling."""
 
+import functools
 import gc
 import inspect
 import os
@@ -8,6 +9,7 @@ import signal
 
 import pytest
 import uvloop
+from httpx._transports import default as httpx_transport
 from support import hangs, profiles, workers
 from support.failover_helpers import heartbeats_not_forwarded
 
@@ -44,6 +46,9 @@ os.environ.pop("KUBERNETES_SERVICE_HOST", None)
 
 # Garbage is collected after each test. Frequent collections during one only cost time.
 gc.set_threshold(50_000)
+
+# Each httpx client would parse all public CA certificates, even for plain HTTP.
+httpx_transport.create_ssl_context = functools.cache(httpx_transport.create_ssl_context)
 
 NICE = 10
 COMPILED_DIRECTORIES = tuple(

@@ -95,19 +95,22 @@ CLOCKS = {"now", "utcnow", "today", "fromtimestamp", "utcfromtimestamp"}
 
 
 @functools.cache
-def modules() -> dict[str, ast.Module]:
-    """The syntax tree of each module of licraft, by its full name."""
+def modules() -> dict[str, Path]:
+    """The file of each module of licraft, by its full name."""
     return {
-        ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): ast.parse(
-            path.read_text(encoding="utf-8"), str(path)
-        )
+        ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): path
         for path in sorted(PACKAGE.rglob("*.py"))
     }
 
 
+def parse(module: str) -> ast.Module:
+    """Return a module's syntax tree. Caching all trees would slow the garbage collector down."""
+    return ast.parse(modules()[module].read_text(encoding="utf-8"), module)
+
+
 @functools.cache
 def import_graph() -> dict[str, set[str]]:
-    return {name: set(imports(tree)) - {name} for name, tree in modules().items()}
+    return {name: set(imports(parse(name))) - {name} for name in modules()}
 
 
 def imports(tree: ast.AST) -> Iterator[str]:
@@ -193,9 +196,9 @@ def test_there_is_no_import_cycle():
 def test_the_core_is_pure():
     found = [
         f"{name}: {impurity}"
-        for name, tree in modules().items()
+        for name in modules()
         if is_within(name, "licraft.core")
-        for impurity in impurities(tree)
+        for impurity in impurities(parse(name))
     ]
     assert found == []
 
@@ -216,7 +219,7 @@ def test_no_file_is_too_long(directory):
 
 
 def test_each_module_has_a_docstring():
-    assert [name for name, tree in modules().items() if not ast.get_docstring(tree)] == []
+    assert [name for name in modules() if not ast.get_docstring(parse(name))] == []
 
 
 @pytest.mark.parametrize(

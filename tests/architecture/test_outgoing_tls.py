@@ -13,6 +13,8 @@ DEFAULT_TO_OWN_CONTEXT = {"HTTPSConnection", "HTTPSHandler", "SMTP_SSL", "startt
 
 def find_contexts(source):
     """Yield each call that creates a client's context, or lets a library create one."""
+    if not any(word in source for word in ("ssl", *FACTORIES, *DEFAULT_TO_OWN_CONTEXT)):
+        return  # Parsing every module takes seconds.
     for call in ast.walk(ast.parse(source)):
         if not isinstance(call, ast.Call):
             continue

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from support.builds import build_shared
 from support.processes import POOL, ServerPool, wait_for
 
 from released import holdings
@@ -24,18 +25,22 @@ DROPPED_DEPENDENCIES = dict.fromkeys(("8784bca", "1d774c8"), ("uvicorn==0.54.*",
 """What a release needs in addition to today's development environment."""
 
 
-@pytest.fixture(params=list(RELEASES))
-def python(request, tmp_path):
-    """The command of a Python that has a release as its licraft."""
-    source, installed = tmp_path / "source.tar", tmp_path / "release"
-    archive = ["git", "-C", ROOT, "archive", "--output", source, request.param, "licraft"]
+def install_release(commit, directory):
+    source = directory / "source.tar"
+    archive = ["git", "-C", ROOT, "archive", "--output", source, commit, "licraft"]
     if not shutil.which("git") or subprocess.run(archive, check=False).returncode:
         pytest.skip("needs the history of the repository")  # A source package has none.
-    installed.mkdir()
-    subprocess.run(["tar", "-xf", source, "-C", installed], check=True)
-    if dropped := DROPPED_DEPENDENCIES.get(request.param):
-        install = ["install", "--quiet", "--no-deps", "--target", installed, *dropped]
+    subprocess.run(["tar", "-xf", source, "-C", directory], check=True)
+    if dropped := DROPPED_DEPENDENCIES.get(commit):
+        install = ["install", "--quiet", "--no-deps", "--target", directory, *dropped]
         subprocess.run([sys.executable, "-m", "pip", *install], check=True)
+
+
+@pytest.fixture(params=list(RELEASES))
+def python(request, tmp_path_factory):
+    """The command of a Python that has a release as its licraft."""
+    base, commit = tmp_path_factory.getbasetemp(), request.param
+    installed = build_shared(base, commit, partial(install_release, commit))
     python = ["env", f"PYTHONPATH={installed}", sys.executable, "-P"]
     assert run(python, "-c", "import licraft; print(licraft.__file__)").startswith(str(installed))
     return python

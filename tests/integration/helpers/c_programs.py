@@ -8,12 +8,11 @@ import threading
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from functools import cache
 from pathlib import Path
-from tempfile import mkdtemp
 from typing import Any
 
 import pytest
+from support.builds import build_shared
 from support.expiring_ca import readable_by_wine
 
 from licraft.provisioning.certificate_authority import create_ca, issue_certificate
@@ -55,10 +54,10 @@ def build(folder: Path, name: str, *flags: str, proofs: str = "openssl") -> Path
     return built
 
 
-@cache
 def build_once(base: Path, name: str, *flags: str) -> Path:
     """Like `build`, but cache the executable for the whole test run."""
-    return build(Path(mkdtemp(dir=base)), name, *flags)
+    directory = build_shared(base, repr((name, flags)), lambda path: build(path, name, *flags))
+    return directory / Path(name).stem
 
 
 @pytest.fixture(scope="module", name="commands")
