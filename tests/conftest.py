@@ -7,6 +7,7 @@ import os
 import random
 import signal
 
+import pysyncobj.syncobj
 import pytest
 import uvloop
 from httpx._transports import default as httpx_transport
@@ -134,6 +135,14 @@ def handovers():
     """Make heartbeats at another server move the checkout, for tests of such moves."""
     with heartbeats_not_forwarded():
         yield
+
+
+@pytest.fixture(autouse=True)
+def _restore_raft_clock():
+    """Restore PySyncObj's clock, which is global to the process."""
+    before = pysyncobj.syncobj.monotonicTime
+    yield
+    pysyncobj.syncobj.monotonicTime = before
 
 
 @pytest.fixture(autouse=True)

@@ -5,8 +5,6 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Self
 
-import pysyncobj.syncobj
-import pytest
 from pysyncobj import SyncObjConf
 from pysyncobj.node import Node
 from pysyncobj.transport import Transport
@@ -212,14 +210,6 @@ class Bench:
         self.stand(GAMMA if self.server != "gamma" else BETA)
         assert self.node._isLeader()
         self.node.doTick(0.0)
-
-
-@pytest.fixture(autouse=True, name="clock")
-def clock_fixture():
-    """Restore PySyncObj's clock, which is global to the process."""
-    before = pysyncobj.syncobj.monotonicTime
-    yield
-    pysyncobj.syncobj.monotonicTime = before
 
 
 def without(*guards: Workaround) -> frozenset[Workaround]:

@@ -26,7 +26,6 @@ from pysyncobj.tcp_connection import CONNECTION_STATE
 from stock_bench import GUARDED, StockBench, bench_for, deliver_messages, submit
 from support.loopback import until
 from sync_bench import Bench
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.replication import peer_transport
 from licraft.replication.engine import MAX_COMMAND_BYTES

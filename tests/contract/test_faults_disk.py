@@ -17,7 +17,6 @@ from journal_kinds import open_journal, sync_journal
 from pysyncobj.journal import FileJournal
 from stock_bench import GUARDED, StockBench, bench_for
 from sync_bench import GAMMA, Bench
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.errors import DataError
 

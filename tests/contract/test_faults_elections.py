@@ -3,7 +3,6 @@
 from pysyncobj.node import Node
 from stock_bench import CASES, GUARDED, bench_for
 from sync_bench import ALPHA, GAMMA, MEMBERS, Bench, acknowledge
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.replication.pysyncobj_adapter import Workaround
 

@@ -6,7 +6,6 @@ import pytest
 from pysyncobj import FAIL_REASON
 from stock_bench import CASES, bench_for, submit
 from sync_bench import Bench, without
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.errors import InvariantBroken
 from licraft.replication.pysyncobj_adapter import ALL_GUARDS, Workaround

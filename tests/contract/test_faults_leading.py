@@ -6,7 +6,6 @@ import pytest
 from pysyncobj import FAIL_REASON
 from stock_bench import CASES, GUARDED, bench_for
 from sync_bench import BETA, GAMMA, Bench, acknowledge
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.replication import pysyncobj_guards
 from licraft.replication.pysyncobj_adapter import Workaround

@@ -3,7 +3,6 @@
 from pysyncobj.node import Node
 from stock_bench import GUARDED, StockBench
 from sync_bench import ALPHA, GAMMA, MEMBERS, Bench, Recorder, acknowledge
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.replication.engine import MemberList
 from licraft.replication.peer_messages import MEMBERSHIP_CHANGE

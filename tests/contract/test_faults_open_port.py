@@ -21,7 +21,6 @@ from exposed import (
 )
 from stock_bench import GUARDED, bench_for
 from sync_bench import ALPHA
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.errors import LicraftError
 

@@ -11,7 +11,6 @@ from pysyncobj.node import Node
 from stock_bench import GUARDED, StockBench, StockMachine, bench_for, snapshot_chunks, submit
 from support.loopback import free_addresses, until
 from sync_bench import ALPHA, GAMMA, Bench, Recorder, Wire, acknowledge
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.errors import NotExecuted, OutcomeUnknown
 from licraft.replication.peer_messages import Message

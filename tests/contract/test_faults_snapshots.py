@@ -6,7 +6,6 @@ import pytest
 from executable_pickle import program, was_executed
 from stock_bench import CASES, GUARDED, bench_for, snapshot_chunks, stock_pieces
 from sync_bench import Bench, Recorder, snapshot
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.errors import InvariantBroken
 from licraft.replication.peer_messages import SnapshotChunk

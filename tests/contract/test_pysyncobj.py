@@ -19,7 +19,6 @@ from pysyncobj.serializer import Serializer
 from pysyncobj.version import VERSION
 from stock_bench import GUARDED, StockBench
 from sync_bench import Bench
-from sync_bench import clock_fixture as clock_fixture
 
 from licraft.errors import InvariantBroken
 from licraft.replication import pysyncobj_adapter

@@ -4,24 +4,16 @@ it.
 
 import asyncio
 
-import pytest
-
 from licraft.core import state_version
 from licraft.offline.ticket import parse_ticket
 from licraft.schema.checkouts import ClientInfo
 from licraft.schema.offline import OfflineRenewal, OfflineRequest, OfflineReturn
 from licraft.schema.problems import Problem
-from licraft.testing import InProcessPool
 
 DAY_S = 86_400.0
 LAP7 = ["name.lap7", "system.12", "board.34", "disk.56", "card.78"]
 REPAIRED = [*LAP7[:3], "disk.new", "card.new"]
 OTHER = ["name.ws12", "system.aa", "board.bb", "disk.cc", "card.dd"]
-
-
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
 
 
 async def checkout_offline(pool, machine, server="", id="lap", user="ann"):

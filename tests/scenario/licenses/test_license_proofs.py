@@ -31,11 +31,6 @@ KEYS = [CUSTOMER.public, NEW.public]
 NUMBERS = count(1)
 
 
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
-
-
 class VerifyingApplication:
     """An unmodified application that knows its vendor's keys and uses one server."""
 

@@ -18,11 +18,6 @@ THREE_AND_TWO = {"2025": 3, "2026": 2}
 LIMIT = "number: {}\nrules:\n- limit: cad\n  for: everyone\n  each: 9\n"
 
 
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
-
-
 async def install(pool: InProcessPool, versions: dict[str, int]):
     """Install a license file with a code for each version."""
     pool.sequence += 1

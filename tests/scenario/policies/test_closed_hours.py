@@ -9,18 +9,12 @@ import pytest
 from licraft.schema.checkouts import Authorization, CheckoutRequest, CheckoutsRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.server.checkout.eligibility.policy_evaluator import CLIENT_ADDRESS
-from licraft.testing import InProcessPool
 
 pytestmark = pytest.mark.gate
 
 OPENS = "2026-11-21T12:02:00Z"
 """The end of the closed hours. A test pool's clocks start at noon UTC."""
 CLOSED = "- deny: {}\n  for: {}\n  hours: {}\n"
-
-
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
 
 
 def person(user: str) -> ClientInfo:

@@ -2,7 +2,6 @@
 
 import asyncio
 
-import pytest
 from support.scenario_helpers import count_committed
 
 from licraft.core.log.commands import TakeRight
@@ -12,11 +11,6 @@ from licraft.testing import InProcessPool
 
 TWO_EACH = "number: {}\nrules:\n- limit: cad\n  for: everyone\n  each: 2\n"
 ONE_RESERVED = "number: {}\nrules:\n- reserve: cad\n  for: ann\n  seats: 1\n"
-
-
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
 
 
 async def install(pool: InProcessPool, text: str, number: int = 1):

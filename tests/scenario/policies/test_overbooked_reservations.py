@@ -4,8 +4,6 @@ changed.
 
 from datetime import datetime, timedelta
 
-import pytest
-
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.testing import InProcessPool
@@ -14,11 +12,6 @@ SIX = "number: 1\nrules:\n" + "".join(
     f"- reserve: cad\n  for: {user}\n  seats: {seats}\n" for user, seats in (("ann", 4), ("bob", 2))
 )
 A_MINUTE = "number: 1\nrules:\n- reserve: cad\n  for: ann\n  seats: 9\n  hours: {}-{}\n"
-
-
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
 
 
 def reservation_alerts(pool: InProcessPool) -> list[str]:

@@ -1,7 +1,5 @@
 """A policy that is installed at one server applies at all servers, and survives restarts."""
 
-import pytest
-
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.policies import PolicyRequest
 from licraft.schema.problems import Problem
@@ -21,11 +19,6 @@ rules:
 async def request_seat(pool: InProcessPool, server: str, user: str, id: str | None = None):
     request = CheckoutRequest("cad", client=ClientInfo("c1", user, "ws12"), id=id)
     return await pool.checkout(server, request)
-
-
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
 
 
 async def install(pool: InProcessPool, number: int = 1, say: str = "", at: str | None = None):

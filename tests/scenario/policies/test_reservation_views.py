@@ -2,12 +2,9 @@
 
 from datetime import datetime, timedelta
 
-import pytest
-
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.offline import OfflineRequest
 from licraft.schema.policies import PolicyRequest
-from licraft.testing import InProcessPool
 
 POLICY = """\
 number: {}
@@ -23,11 +20,6 @@ rules:
   for: bob
   together: 5
 """
-
-
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
 
 
 async def install(pool, number=1, lends="false"):

@@ -2,7 +2,6 @@
 
 import asyncio
 
-import pytest
 from support.scenario_helpers import slow_threads
 
 from licraft.errors import PeerUnreachable
@@ -20,11 +19,6 @@ SLOW_S = 0.7
 NOT_BOB = "number: 1\nrules:\n- deny: cad\n  for: bob\n"
 BOB_AGAIN = "number: 2\nrules:\n- deny: cad\n  for: carl\n"
 TWO_TOGETHER = "number: {}\nrules:\n- limit: cad\n  for: everyone\n  together: 2\n"
-
-
-@pytest.fixture(name="pool")
-def pool_fixture():
-    return InProcessPool()
 
 
 def request(user: str, feature: str = "cad", id: str | None = None) -> CheckoutRequest:

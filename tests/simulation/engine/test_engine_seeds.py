@@ -11,7 +11,6 @@ from collections import Counter
 from dataclasses import replace
 from functools import partial
 
-import pysyncobj.syncobj
 import pytest
 from click.testing import CliRunner
 from support.mutants import Mutant, MutantSurvived, try_to_kill
@@ -26,14 +25,6 @@ pytestmark = pytest.mark.gate
 CATCH_WITHIN = 200
 COUNTED_WRONGLY = re.compile("lead term|leads term .* where .* count since|two majorities")
 SWEEP = range(1, 25)
-
-
-@pytest.fixture(autouse=True, name="clock")
-def clock_fixture():
-    """Restore PySyncObj's clock, which is global to the process."""
-    before = pysyncobj.syncobj.monotonicTime
-    yield
-    pysyncobj.syncobj.monotonicTime = before
 
 
 @pytest.mark.parametrize("seed", range(1, 5))

@@ -2,20 +2,11 @@
 
 from pathlib import Path
 
-import pysyncobj.syncobj
 import pytest
 from support.membership_harness import FOUNDERS, Member, SteppedCluster
 
 from licraft.errors import NotExecuted
 from licraft.replication.pysyncobj_adapter import Workaround
-
-
-@pytest.fixture(autouse=True, name="clock")
-def clock_fixture():
-    """Restore PySyncObj's clock after the test, because it is global to the process."""
-    before = pysyncobj.syncobj.monotonicTime
-    yield
-    pysyncobj.syncobj.monotonicTime = before
 
 
 def with_learner(tmp_path: Path) -> tuple[SteppedCluster, Member]:

@@ -2,20 +2,11 @@
 
 from functools import partial
 
-import pysyncobj.syncobj
 import pytest
 from support.membership_harness import SteppedCluster
 
 from licraft.errors import DataError
 from licraft.replication.driver import RaftDriver
-
-
-@pytest.fixture(autouse=True, name="clock")
-def clock_fixture():
-    """Restore PySyncObj's clock after the test, because it is global to the process."""
-    before = pysyncobj.syncobj.monotonicTime
-    yield
-    pysyncobj.syncobj.monotonicTime = before
 
 
 @pytest.fixture

@@ -26,11 +26,7 @@ MODELS = {
     },
 }
 
-
-@pytest.fixture(autouse=True)
-def key(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    return write_keys(tmp_path)
+pytestmark = pytest.mark.usefixtures("key")
 
 
 def run(words, *more, stdin="", status=0, group="vendor"):

@@ -15,7 +15,7 @@ import licraft.vendor
 from licraft.cli.main import cli
 from licraft.core.licenses.license import LicenseCode, LicenseFile, compute_entitlements
 from licraft.licensing.codes import read_code
-from licraft.licensing.keys import generate, load_public_key, write_keys
+from licraft.licensing.keys import generate, load_public_key
 from licraft.licensing.lint import lint_pool_license_codes
 from licraft.vendor import LicenseWarning
 
@@ -24,11 +24,7 @@ REQUEST = (
     f"> Request for license codes\n>   pool      acme\n>   pool key  {POOL_KEY}\n> The vendor\n"
 )
 
-
-@pytest.fixture(autouse=True)
-def key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.chdir(tmp_path)
-    return write_keys(tmp_path)
+pytestmark = pytest.mark.usefixtures("key")
 
 
 def run(*arguments: str, stdin: str = "") -> Result:

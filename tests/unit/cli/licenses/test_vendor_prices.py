@@ -24,11 +24,7 @@ BATCH = (
 BATCH_PRICE = Price("units", 0, ((1, 21), (2, 42)), 4, ("user", "host"), True, 2)
 BATCH_TEXT = "1:21,2:42 units, cap 4, leveled by user+host, added up, order 2"
 
-
-@pytest.fixture(autouse=True)
-def key(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    return write_keys(tmp_path)
+pytestmark = pytest.mark.usefixtures("key")
 
 
 def run(words, stdin="", status=0, group="vendor"):

@@ -8,16 +8,11 @@ from click.testing import CliRunner
 
 from licraft.cli.main import cli
 from licraft.licensing.codes import make_code
-from licraft.licensing.keys import generate, write_keys
+from licraft.licensing.keys import generate
 
 CODE = "code --key vendor.key --feature cad --count 5 --version 2027 --expires 2098-12-31 --id o-1"
 
-
-@pytest.fixture(autouse=True)
-def key(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("LICRAFT_VENDOR_REGISTER", "sales.csv")
-    return write_keys(tmp_path)
+pytestmark = pytest.mark.usefixtures("key", "default_register")
 
 
 def run(words, stdin="", status=0):

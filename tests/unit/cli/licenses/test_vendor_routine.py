@@ -29,12 +29,7 @@ RENEW = "renew --key vendor.key"
 DELIVER = "deliver out --pub vendor.pub"
 HEAD = "id,customer,feature,count,expires\n"
 
-
-@pytest.fixture(autouse=True)
-def key(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("LICRAFT_VENDOR_REGISTER", "sales.csv")
-    return write_keys(tmp_path)
+pytestmark = pytest.mark.usefixtures("key", "default_register")
 
 
 def run(words, stdin="", status=0):

@@ -24,12 +24,7 @@ LIMITS = "max_ttl=5m, no_write_off, grace_days=0"
 NOTICE = "can be installed only if all of the customer's servers run this release"
 REISSUE = "reissue --key new/vendor.key --old-pub vendor.pub"
 
-
-@pytest.fixture(autouse=True)
-def key(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("LICRAFT_VENDOR_REGISTER", "sales.csv")
-    return write_keys(tmp_path)
+pytestmark = pytest.mark.usefixtures("key", "default_register")
 
 
 @pytest.fixture
