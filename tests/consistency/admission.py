@@ -75,12 +75,12 @@ def list_routes(state, request, part):
 def _routes_to(state, request, feature, count):
     claims = _list_claims(state, request, feature, count)
     booked = {each.claim.feature: each for each, _ in state.held_by(request.job)}
-    if steps := [claim for claim in claims if _is_step_of(booked.get(feature), claim)]:
+    if steps := [claim for claim in claims if _is_step_of(state, booked.get(feature), claim)]:
         for claim in steps:
             yield (PAID_ALREADY,), Route(replace(claim, may_level=False), booking=booked[feature])
         return
     for position, claim in enumerate(claims):
-        units = booked.get(claim.counted)
+        units = feature not in booked and booked.get(claim.counted)
         if claim.price and claim.units and units and not units.claim.price:
             yield (BOOKED_UNITS, position), Route(replace(claim, may_level=False), booking=units)
         for source, route in _list_sources(state, request, claim):
@@ -104,13 +104,12 @@ def _list_claims(state, request, feature, count):
     return [replace(claim, prover="") for claim in claims]
 
 
-def _is_step_of(booking, claim):
-    """A product that costs more than its whole booking is an ordinary checkout (bookings.rst)."""
-    if not booking or claim.counted != booking.claim.counted:
+def _is_step_of(state, booking, claim):
+    """A step that its booking could never serve is an ordinary checkout (bookings.rst)."""
+    if not booking or claim.counted != booking.claim.counted or not _is_licensed(state, claim):
         return False
     is_affordable = claim.units <= booking.claim.units
-    is_too_large = claim.count > booking.claim.count and claim.units < inf
-    return not claim.price or (claim.is_covered_by(claim.price) and (is_affordable or is_too_large))
+    return not claim.price or is_affordable or claim.count > booking.claim.count
 
 
 def _list_sources(state, request, claim):
@@ -155,7 +154,9 @@ def _rank_payment(state, claim):
 
 def may_join(state, request, claim, seat):
     """A new program is judged by the current license, against every program on the seat."""
-    if claim.price or seat.claim.price or seat.job or seat.lingers:
+    if claim.price or seat.claim.price or seat.job:
+        return False
+    if seat.lingers and not has_unknown_sharers(seat):
         return False
     codes = [code for code in state.seat_codes(claim.feature) if code.share]
     return (
@@ -202,6 +203,7 @@ def follow(state, request, route, seats=None):
             claim=_merge(seat.claim, claim),
             holders=(*seat.holders, holder),
             timeout=None,
+            lingers=False,
             codes=seat.codes | codes,
         )
     else:
@@ -501,7 +503,7 @@ def _claims_on_codes(state, new):
 
     Seats whose code is gone are charged to codes with the same options, even of an older version.
     Those with options that are no longer sold fit under any code. Either way, their version
-    still counts against a request for that version.
+    still counts against a request for that version, and their proof against one for a proof.
     """
     counted, codes = new.counted, state.seat_codes(new.counted)
 
@@ -510,6 +512,8 @@ def _claims_on_codes(state, new):
         heirs = [[c.version for c in codes if c.options == old.options] for old in holding.codes]
         if not all(heirs):
             claim, heirs = replace(claim, edition=""), [[0]]
+        if not (new.prover or holding.codes <= set(codes)):
+            claim = replace(claim, prover="")
         newest = max(new.version, min(map(max, heirs), default=inf))
         return claim if claim.price else replace(claim, version=min(claim.version, newest))
 

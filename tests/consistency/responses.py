@@ -39,6 +39,8 @@ def keep_possible(choices, attempt):
         except Disagreement as failure:
             failures.append(failure)
     if not states:
+        for other in list(dict.fromkeys(map(str, failures)))[1:]:
+            failures[0].add_note(f"or {other}")
         raise failures[0]
     return list(dict.fromkeys(states))
 

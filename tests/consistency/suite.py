@@ -81,6 +81,6 @@ def print_cover(exercised):
 
 def print_failure(failure):
     if isinstance(failure.error, Disagreement):
-        print(f"== {failure.error}\n{failure.run.describe()}\n", flush=True)
+        print(f"== {failure.error}", *failure.error.__notes__, "", sep="\n", flush=True)
     else:
         print("==", *traceback.format_exception(failure.error, limit=-4), flush=True)

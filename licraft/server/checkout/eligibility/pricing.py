@@ -316,12 +316,14 @@ class Pricing:
     def _list_job_steps(self, asked: CheckoutRequest) -> list[SeatRequest]:
         """Return the ways in which a job's booking can pay for a request, at the real prices."""
         state, job = self._state, asked.booking or ""
-        booked, prices = (
-            state.kept.get(booked_seats_id(job, asked.feature)),
-            self._select_prices(asked)[0],
-        )
+        booked = state.kept.get(booked_seats_id(job, asked.feature))
+        prices, is_proved = self._select_prices(asked)
+        own = self._codes.select(asked.feature, filter_for_request(asked))
         if booked is not None and booked.product is None:
-            return [request_own_seats(asked)]
+            needs_price = prices and (not own.groups or (is_proved and own.provable is None))
+            return [] if needs_price else [request_own_seats(asked)]
+        if booked is not None and own.provable is not None and not is_proved:
+            return []  # Only the feature's own seats have a proof.
         steps = [
             structs.replace(self._build_request(asked, each, False), booking=job) for each in prices
         ]

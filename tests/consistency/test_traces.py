@@ -1,0 +1,47 @@
+"""Short traces that random configurations produce only rarely, each with its number of servers."""
+
+from math import inf
+
+import pytest
+
+from consistency import vocabulary as v
+from consistency.generator import Configuration
+from consistency.run import Run
+from consistency.vocabulary import RESELLER, VENDOR, Code
+
+ANN, BOB = v.Client("ann", "ws1"), v.Client("bob", "ws2")
+
+
+def install(*codes):
+    return v.InstallLicense(0, codes)
+
+
+TRACES = {
+    "a job has booked own seats, and only a price serves its steps": (
+        1,
+        install(
+            Code("a", "cad", 5),
+            Code("b", "sim", 2, signer=RESELLER, version=1),
+            Code("c", "sim", inf, paid_with="cad", price=1),
+        ),
+        v.Book(0, "r1", ANN, {"sim": 2}, hours=26),
+        v.Checkout(0, "r2", ANN, {"sim": 1}, proof=VENDOR, job="r1"),
+        v.Checkout(0, "r3", ANN, {"sim": 1}, version=2, job="r1"),
+    ),
+    "a job has booked at a price, and only own seats have a proof": (
+        1,
+        install(
+            Code("a", "cad", 5),
+            Code("b", "sim", 1),
+            Code("c", "sim", inf, signer=RESELLER, paid_with="cad", price=1),
+        ),
+        v.Book(0, "r1", ANN, {"sim": 2}, hours=26),
+        v.Checkout(0, "r2", ANN, {"sim": 1}, proof=VENDOR, job="r1"),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", TRACES)
+def test_a_trace_agrees_with_the_model(name):
+    servers, *operations = TRACES[name]
+    Run(Configuration(0, servers, tuple(operations))).play()
