@@ -38,6 +38,13 @@ TRACES = {
         v.Book(0, "r1", ANN, {"sim": 2}, hours=26),
         v.Checkout(0, "r2", ANN, {"sim": 1}, proof=VENDOR, job="r1"),
     ),
+    "a booking is extended under a code for an older version": (
+        1,
+        install(Code("a", "cad", 2)),
+        v.Book(0, "r1", ANN, {"cad": 2}, hours=10),
+        install(Code("b", "cad", 2, version=1)),
+        v.Renew(0, "r1", 26),
+    ),
 }
 
 

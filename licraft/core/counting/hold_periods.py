@@ -160,6 +160,8 @@ class _Holding:
         self._seats = state.table.features[kept.feature]
         claim = state.rights.held.get(id) or QuotaClaim((), kept.feature, kept.count)
         self._claim = claim.shrunk_to(kept.count)
+        if kept.purpose is HoldPurpose.BOOKING:  # Any code will do, because each step is judged.
+            self._claim = replace(self._claim, version=None, terms=())
         self.codes = tuple(
             code
             for code in state.license.codes
