@@ -28,6 +28,7 @@ import httpx
 from licraft.vendor.codes import make_code
 from support.processes import POOL, ServerPool, free_ports, wait_for
 
+from licraft import __version__
 from licraft.cli.main import main
 from licraft.client import Client
 from licraft.offline.saved_seats import OfflineSeatStore
@@ -310,7 +311,7 @@ def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
             within = f"{where.rpartition('.')[2]}.{key}"
             if key not in now:
                 yield f"{where}.{key} is gone"
-            elif key == "version" and where.rstrip("0123456789").endswith(".servers."):
+            elif key == "version" and now[key] == __version__:
                 continue  # A server's licraft version changes with every release.
             elif not CHANGES & {key, f"{where}.{key}".lstrip("."), within} and not (
                 key in GOES_ON and _is_within_an_hour(value, now[key])

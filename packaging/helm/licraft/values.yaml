@@ -102,6 +102,7 @@ podDisruptionBudget:
 # `required` never puts two servers on one node. `preferred` does if it has to, and `none` leaves
 # the placement to the scheduler. A podAntiAffinity in `affinity` replaces this setting.
 antiAffinity: preferred
+# The hook also follows its nodeAffinity.
 affinity: {}
 nodeSelector: {}
 tolerations: []
