@@ -45,6 +45,16 @@ TRACES = {
         install(Code("b", "cad", 2, version=1)),
         v.Renew(0, "r1", 26),
     ),
+    "a step that its booked product cannot pay for spends booked units": (
+        1,
+        install(
+            Code("a", "cad", 3),
+            Code("b", "flow", inf, version=1, paid_with="cad", price=1),
+            Code("c", "flow", inf, version=2, paid_with="cad", price=2),
+        ),
+        v.Book(0, "r1", ANN, {"cad": 2, "flow": 1}, hours=26),
+        v.Checkout(0, "r2", ANN, {"flow": 1}, version=2, job="r1"),
+    ),
 }
 
 

@@ -111,9 +111,9 @@ class Pricing:
         self, asked: CheckoutRequest, may_level: bool, wanted: CodeFilter | None
     ) -> list[SeatRequest]:
         """Return a request for each way to pay: booked seats, own seats and each price."""
-        steps = self._list_job_steps(asked) if asked.booking else []
-        if steps and self._is_booked(asked):
+        if asked.booking and (steps := self._list_job_steps(asked)):
             return steps
+        steps = self._list_steps_on_units(asked) if asked.booking else []
         seats = self._state.table.features.get(asked.feature)
         has_own = seats is not None and seats.status is CodeStatus.VALID
         prices, is_proved = self._select_prices(asked, wanted)
@@ -273,8 +273,10 @@ class Pricing:
     def update(self, request: SeatRequest, *, may_level: bool) -> SeatRequest | Problem:
         """Return a waiting request at the current price, or a denial if that price is gone."""
         asked = request.asked
-        is_step = asked.booking and ((request.booking and request.price) or self._is_booked(asked))
-        if is_step and (steps := self._list_job_steps(asked)):
+        steps = self._list_job_steps(asked) if asked.booking else []
+        if request.booking and request.price and not steps:
+            steps = self._list_steps_on_units(asked)
+        if steps:
             alike = [step for step in steps if step.price == request.price] or steps
             return structs.replace(alike[0], id=request.id)
         if request.price is None or request.is_fixed:
@@ -314,25 +316,35 @@ class Pricing:
         return booking is not None and asked.feature in booking.features
 
     def _list_job_steps(self, asked: CheckoutRequest) -> list[SeatRequest]:
-        """Return the ways in which a job's booking can pay for a request, at the real prices."""
-        state, job = self._state, asked.booking or ""
-        booked = state.kept.get(booked_seats_id(job, asked.feature))
+        """Return the ways to serve a request from seats that were booked by its feature's name."""
+        if not self._is_booked(asked):
+            return []
+        booked = self._state.kept.get(booked_seats_id(asked.booking or "", asked.feature))
         prices, is_proved = self._select_prices(asked)
+        steps = [self._build_step(asked, each) for each in prices]
+        if booked is None:  # It has not begun, and the step waits in some feature's queue.
+            has_own = asked.feature in self._state.table.features or not steps
+            return [request_own_seats(asked)] if has_own else steps[:1]
         own = self._codes.select(asked.feature, filter_for_request(asked))
-        if booked is not None and booked.product is None:
+        if booked.product is None:
             needs_price = prices and (not own.groups or (is_proved and own.provable is None))
             return [] if needs_price else [request_own_seats(asked)]
-        if booked is not None and own.provable is not None and not is_proved:
+        if own.provable is not None and not is_proved:
             return []  # Only the feature's own seats have a proof.
-        steps = [
-            structs.replace(self._build_request(asked, each, False), booking=job) for each in prices
+        return self._select_booked_prices(asked, steps, booked, booked.product)
+
+    def _list_steps_on_units(self, asked: CheckoutRequest) -> list[SeatRequest]:
+        """Return the ways to pay for a product with units that its job has booked."""
+        steps = (self._build_step(asked, each) for each in self._select_prices(asked)[0])
+        job = asked.booking or ""
+        return [
+            structs.replace(step, uses_booked_units=True)
+            for step in steps
+            if self._has_booked_units(step, job)
         ]
-        if booked is not None and booked.product is not None:
-            return self._select_booked_prices(asked, steps, booked, booked.product)
-        if self._is_booked(asked):  # It has not begun, and the step waits in some feature's queue.
-            has_own = asked.feature in state.table.features or not steps
-            return [request_own_seats(asked)] if has_own else steps[:1]
-        return [step for step in steps if self._has_booked_units(step, job)]
+
+    def _build_step(self, asked: CheckoutRequest, price: LicensedPrice) -> SeatRequest:
+        return structs.replace(self._build_request(asked, price, False), booking=asked.booking)
 
     def _select_booked_prices(
         self,

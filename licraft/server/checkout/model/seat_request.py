@@ -43,6 +43,8 @@ class SeatRequest(Struct, gc=False):
     priority: int | None = None
     """For a request that waits at a site: its priority there, and whether it may overtake."""
     overtakes: bool = False
+    uses_booked_units: bool = False
+    """Whether a job step pays for its product with seats that were booked as `feature`."""
 
     @property
     def product_name(self) -> str:

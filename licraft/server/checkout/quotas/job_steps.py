@@ -69,8 +69,8 @@ class JobStepManager:
         """Return the ID of the booked seats, held or planned, that serve a request, or ""."""
         job = request.booking or ""
         booked = self._state.bookings[job].features if job in self._state.bookings else ()
-        names = (name for name in (request.asked.feature, request.feature) if name in booked)
-        return next((booked_seats_id(job, name) for name in names), "")
+        name = request.feature if request.uses_booked_units else request.asked.feature
+        return booked_seats_id(job, name) if name in booked else ""
 
     def step_checkout_id(self, job: str, id: str) -> str:
         """Return the checkout id for a step of `job` whose client sent `id`."""
