@@ -286,7 +286,9 @@ class SharedSeatManager:
         roster = self.refresh_sharing(checkout)
         is_same = is_same_request(checkout, *fields.requested, fields.client)
         if roster is None:
-            return checkout if is_same and not self.has_ended(fields) else None
+            # The notice that a client has ended can arrive before its forwarded checkin.
+            is_listed = fields.sharer == decode_trusted_token(checkout.token).sharer
+            return checkout if is_same and (is_listed or not self.has_ended(fields)) else None
         if mark_of(fields).id in roster.sharers:
             return checkout
         if roster.is_complete or self.has_ended(fields):
