@@ -79,8 +79,10 @@ def _routes_to(state, request, feature, count):
         for claim in steps:
             yield (PAID_ALREADY,), Route(replace(claim, may_level=False), booking=booked[feature])
         return
-    for position, claim in enumerate(claims):
-        units = feature not in booked and booked.get(claim.counted)
+    tariffs = [claim.price and claim.price.tariff for claim in claims]
+    for claim, tariff in zip(claims, tariffs, strict=True):
+        position = tariffs.index(tariff)  # Codes with the same tariff are one price.
+        units = booked.get(claim.counted)
         if claim.price and claim.units and units and not units.claim.price:
             yield (BOOKED_UNITS, position), Route(replace(claim, may_level=False), booking=units)
         for source, route in _list_sources(state, request, claim):

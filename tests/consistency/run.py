@@ -108,10 +108,11 @@ class Run(logging.Handler):
         if isinstance(operation, v.Request) and len(step.observed) == 1:
             self._check_response_numbers(operation, why, before, is_informed)
         if not step.observed and isinstance(operation, v.Request | v.Sleep):
-            # Each server renews its lease about once a second, and a new request may move seats.
+            # Each server renews its lease about once a second, and a new request may move seats
+            # for each way to serve it.
             entries = pool.log.index - start_index
-            parts = len(operation.parts) if isinstance(operation, v.Request) else 1
-            allowed = len(pool.names) * (pool.now() - start_s) + 20 * parts
+            ways = _count_ways(before[0], operation) if isinstance(operation, v.Request) else 1
+            allowed = len(pool.names) * (pool.now() - start_s) + 20 * ways
             require(entries <= allowed, "waiting fills the log", f"{entries} entries")
 
     async def _explain(self, operation, result):
@@ -252,6 +253,10 @@ class Run(logging.Handler):
         options = f"--seeds {self.configuration.seed}" + " --all-views" * self.all_views
         options += " --sites" * bool(at_sites)
         return "\n".join([*lines, f"replay: python -m tests.consistency {options}"])
+
+
+def _count_ways(state, request):
+    return sum(len(state.prices(each)) or 1 for each in (*request.parts, *request.alternatives))
 
 
 @dataclass

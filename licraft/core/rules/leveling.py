@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from licraft.core.counting import admission
 from licraft.core.leveling import LevelGroup, price_members
 from licraft.core.licenses.license_terms import SeatsByTerms, drop_seats
 from licraft.core.log.commands import TakeRight
 from licraft.core.log.events import AllocationsChanged, Event, GroupChanged, QuotasChanged
 from licraft.core.pool.state import PoolState
-from licraft.core.prices import Product, ProductDemand
+from licraft.core.prices import Product, ProductClaim, ProductDemand
 from licraft.core.rules import seat_borrowing
 from licraft.core.seats.quota import QuotaClaim
 
@@ -95,15 +96,18 @@ def _settle_group(
         return group.units
     prices = dict(zip(members, price_members(members.values()), strict=True))
     charge = min(group.units, max(prices.values()))
-    missing = charge - sum(rights.held[id].count for id in members)
-    changed: dict[str, QuotaClaim] = {}
+    claims = {id: rights.held[id] for id in members}
+    if state.version >= admission.SINCE:
+        ended = ended + _trim_added_up_products(claims, members, prices)
+    missing = charge - sum(claim.count for claim in claims.values())
     if missing > 0:
-        heir = max(members, key=lambda id: (prices[id], -rights.held[id].count))
-        changed[heir] = _inherit_seats(rights.held[heir], ended, missing)
+        heir = max(members, key=lambda id: (prices[id], -claims[id].count))
+        claims[heir] = _inherit_seats(claims[heir], ended, missing)
     for id in reversed(members):
-        if missing < 0 and (count := rights.held[id].count):
-            changed[id] = rights.held[id].shrunk_to(max(0, count + missing))
+        if missing < 0 and (count := claims[id].count):
+            claims[id] = claims[id].shrunk_to(max(0, count + missing))
             missing += count
+    changed = {id: claims[id] for id in reversed(members) if claims[id] is not rights.held[id]}
     for id, claim in changed.items():
         rights.remove_claim(id)
         rights.add_claim(id, claim)
@@ -111,6 +115,27 @@ def _settle_group(
     rights.groups[name] = LevelGroup(group.feature, group.owner, charge, tuple(members))
     events.append(GroupChanged(name, tuple(changed)))
     return group.units - charge
+
+
+def _trim_added_up_products(
+    claims: dict[str, QuotaClaim], members: Mapping[str, ProductClaim], prices: Mapping[str, int]
+) -> list[QuotaClaim]:
+    """Shrink the `claims` of products that have become cheaper, and return the parts taken off."""
+    allowed = {member.feature: 0 for member in members.values() if member.add_up is not None}
+    products = {id: member.feature for id, member in members.items() if member.feature in allowed}
+    for id, product in products.items():
+        allowed[product] = max(allowed[product], prices[id])
+    trimmed = []
+    for id, product in products.items():
+        claim, count = claims[id], min(claims[id].count, allowed[product])
+        allowed[product] -= count
+        if count < claim.count:
+            claims[id] = claim.shrunk_to(count)
+            terms, proved = (drop_seats(each, count) for each in (claim.terms, claim.proved_terms))
+            trimmed.append(
+                replace(claim, count=claim.count - count, terms=terms, proved_terms=proved)
+            )
+    return trimmed
 
 
 def _inherit_seats(heir: QuotaClaim, ended: list[QuotaClaim], count: int) -> QuotaClaim:
