@@ -13,6 +13,7 @@ from licraft.server.sites.parent import offers
 from licraft.server.sites.parent.reservations import ReservationGuard
 
 ANN, BOB = v.Client("ann", "ws1", site="lyon"), v.Client("bob", "ws2")
+CY = v.Client("cy", "ws3", site="pune")
 
 
 def install(*codes):
@@ -186,16 +187,55 @@ TRACES = {
         v.Checkin(0, "r1"),
         v.Checkout(0, "r2", replace(BOB, site="pune"), {"cad": 4}, edition="basic"),
     ),
+    **{
+        f"a site has idle seats beside a holder whose code {change}": (
+            install(Code("a", "cad", 3, version=3, offline_hours=30), Code("b", "cad", 3)),
+            v.Checkout(0, "r1", ANN, {"cad": 1}),
+            v.Checkout(0, "r2", CY, {"cad": 1}),
+            install(Code("c", "cad", 1, version=version, offline_hours=30), Code("b", "cad", 3)),
+            v.Checkout(0, "r3", BOB, {"cad": 2}),
+            v.Checkout(0, "r4", BOB, {"cad": 1}),
+            v.Checkout(0, "r5", CY, {"cad": 1}),
+            v.Checkin(0, "r1"),
+            v.Checkout(0, "r6", BOB, {"cad": 1}),
+        )
+        for change, version in {"has shrunk": 3, "has a smaller successor": 4}.items()
+    },
 }
 
 
-def play(name):
-    SiteRun(Configuration(0, 1, TRACES[name], ends_empty=False, site_servers=(1, 1))).play()
+def play(*operations):
+    return SiteRun(Configuration(0, 1, operations, ends_empty=False, site_servers=(1, 1))).play()
 
 
 @pytest.mark.parametrize("name", TRACES)
 def test_a_trace_agrees_with_the_model(name):
-    play(name)
+    play(*TRACES[name])
+
+
+@pytest.mark.parametrize(
+    ("client", "count", "oldest", "is_contested"),
+    [
+        pytest.param(ANN, 2, [], False, id="at their site"),
+        pytest.param(ANN, 1, [], True, id="in the parent's queue"),
+        pytest.param(ANN, 3, [], False, id="with a free seat"),
+        pytest.param(ANN, 1, [Code("c", "cad", 3, version=1)], False, id="not to the oldest"),
+        pytest.param(BOB, 2, [Code("c", "cad", 3, version=1)], False, id="at the parent"),
+    ],
+)
+def test_holders_move_to_an_older_version_for_a_request(client, count, oldest, is_contested):
+    run = play(
+        install(
+            Code("a", "cad", max(2, count), version=3), Code("b", "cad", 2, version=2), *oldest
+        ),
+        v.InstallPolicy(0, (v.Rule("priority", "cad", ("ann",), place=5),)),
+        v.Checkout(0, "r0", ANN, {"cad": 2}, version=3),
+        v.Checkout(0, "r1", BOB, {"cad": 4}, version=2),  # After this, sites keep no spare seats.
+        v.Checkout(0, "r2", ANN, {"cad": 2}, version=2, instead_of="r0"),
+        *[v.Checkout(0, "r3", BOB, {"cad": 3}, waits=True)] * is_contested,
+        v.Checkout(0, "r4", client, {"cad": count}, version=3),
+    )
+    assert run.driver.sessions["r4"].status == "running"
 
 
 def offer_everything(state, offer, held, offered, cap, unrecorded=0):
@@ -220,4 +260,4 @@ MUTANTS = list(BY_TRACE.values())
 @pytest.mark.mutant
 @pytest.mark.parametrize("name", BY_TRACE)
 def test_a_lease_that_is_too_large_is_caught(name):
-    assert_killed(BY_TRACE[name], lambda: play(name))
+    assert_killed(BY_TRACE[name], lambda: play(*TRACES[name]))

@@ -108,12 +108,13 @@ def _count_signed_seats(rights: QuotaState, feature: str) -> dict[str, int]:
     return {make_class_id(feature, *key.split(" ", 1)): count for key, count in signed.items()}
 
 
-def covers_proofs(rights: QuotaState, feature: str, bound: Mapping[str, Mapping[str, int]]) -> bool:
-    """Return whether the `bound` seats, by terms and class ID, cover each vendor key's proofs."""
-    known = _count_signed_seats(rights, feature)
+def count_uncovered_proofs(
+    rights: QuotaState, feature: str, bound: Mapping[str, Mapping[str, int]]
+) -> int:
+    """Count each vendor key's proofs beyond its `bound` seats, which are by terms and class ID."""
+    known, uncovered = _count_signed_seats(rights, feature), 0
     for terms, count in rights.proved_terms.get(feature, {}).items():
         classes = bound.get(terms, {})
         unknown = count - sum(known.get(id, 0) for id in classes)
-        if any(known.get(id, 0) + unknown > seats for id, seats in classes.items()):
-            return False
-    return True
+        uncovered += sum(max(0, known.get(id, 0) + unknown - n) for id, n in classes.items())
+    return uncovered

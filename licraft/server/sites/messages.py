@@ -243,7 +243,7 @@ class UploadAnswer(Struct, tag=True):
 def limit_wishes(wishes: Iterable[Wish], room: int) -> Iterator[Wish]:
     """Yield the wishes for the first `room` seats."""
     for wish in wishes:
-        if room > 0 and wish.classes:
+        if room > 0 and wish.classes and wish.count:
             yield Wish(wish.classes, min(wish.count, room))
             room -= wish.count
 

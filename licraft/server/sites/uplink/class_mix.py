@@ -5,15 +5,20 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from licraft.core.counting.leased_license import covers_proofs
+from licraft.core.counting.lease_admission import is_recounting
+from licraft.core.counting.leased_license import count_uncovered_proofs
 from licraft.core.licenses.license_terms import parse_terms
 from licraft.core.pool.state import PoolState
 from licraft.core.product_version import count_too_old_versions, version_coverage_sort_key
 from licraft.core.seat_distribution import MAX_SEATS
 from licraft.core.seats.allocation_table import FeatureSeats
 from licraft.server.license.leased_seats import LeasableFeature, LeasedClass
+from licraft.server.sites.messages import Wish
+
+_MAX_SUBSTITUTES = 8
+"""Each class that is tried as a substitute costs a pass over all classes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,17 +92,44 @@ class ClassMix:
         """Return the seats of these classes that no holder needs for their terms."""
         return Counter(self.leased) - Counter(self.shrink(MAX_SEATS, list(ids), {}))
 
+    def find_substitutes(self, ids: Sequence[str], most: int) -> Wish:
+        """Return other seats to which holders could move, to vacate up to `most` of one class."""
+        if len(ids) >= len(self.feature.classes) or not any(map(self.leased.get, ids)):
+            return Wish((), 0)
+        vacated = {}
+        for id in [id for id in self.rank_by_use() if id not in ids][:_MAX_SUBSTITUTES]:
+            if unleased := self.count_unleased([id]):
+                larger = replace(self, leased=Counter(self.leased) + Counter({id: unleased}))
+                vacated[id] = min(most, max(larger.find_spare(ids).values(), default=0))
+        best = max(vacated.values(), default=0)
+        return Wish(tuple(id for id, count in vacated.items() if 0 < count == best), best)
+
+    def allow_substitutes(self, missing: Wish, count: int) -> list[Wish]:
+        """Split what a request for `count` seats is `missing` by the classes that would do.
+
+        The request can have the seats of holders who do not need its classes, if they get others.
+        """
+        others = self.find_substitutes(missing.classes, count)
+        if not others.count:
+            return [missing]
+        own = min(missing.count, count - others.count)
+        either = Wish(missing.classes + others.classes, missing.count - own)
+        return [wish for wish in (Wish(missing.classes, own), either) if wish.count]
+
     def shrink(
         self, count: int, order: Sequence[str], preferred: Mapping[str, int]
     ) -> dict[str, int]:
         """Return the lease with up to `count` fewer spare seats. The `preferred` ones go last."""
         lower = dict(self.leased)
+        if self.is_mixed and is_recounting(self.seats):
+            return lower
+        # After a license change, some holders may have no seats of their kind to begin with.
+        before = self.list_shortfalls(lower) if self.is_mixed else []
         for protected in (preferred, {}) if preferred else ({},):
             for id in filter(lower.get, order):
 
                 def is_enough(kept: int, id: str = id) -> bool:
-                    rest = lower | {id: kept}
-                    return not self.is_mixed or fits(self.state, self.seats, self.feature, rest)
+                    return not self.is_mixed or self.list_shortfalls(lower | {id: kept}) == before
 
                 has = lower[id]
                 least = max(protected.get(id, 0), has - count)
@@ -105,39 +137,34 @@ class ClassMix:
                 count -= has - lower[id]
         return lower
 
+    def count_uncovered(self) -> int:
+        """Return the seats in use whose version, options or proof the leased seats do not have."""
+        return max(self.list_shortfalls(self.leased))
 
-def fits(
-    state: PoolState, seats: FeatureSeats, feature: LeasableFeature, leased: Mapping[str, int]
-) -> bool:
-    """Return whether these seats would cover the holders that need a version, option or proof."""
-    if seats.recounts_terms or seats.uncounted is not None:
-        return False
-    rights, name = state.rights, seats.feature
-    counts = [
-        (each, each.licensed if each.code.is_uncounted else leased.get(each.id, 0))
-        for each in feature.classes
-    ]
-    by_terms, by_options = Counter[str](), Counter[str]()
-    signed: dict[str, dict[str, int]] = {}
-    for each, count in counts:
-        if each.code.pool_key:
-            signed.setdefault(each.terms, {})[each.id] = count
-        by_terms[each.terms] += count
-        by_options[parse_terms(each.terms).options] += count
-    for terms, count in rights.terms.get(name, {}).items():
-        if terms in by_terms and count > by_terms[terms]:
-            return False
-        if (options := parse_terms(terms).options) in by_options:
-            by_options[options] -= count
-    bound = sum(count for each, count in counts if each.code.pool_key)
-    if min(by_options.values(), default=0) < 0 or (counts and rights.proofs.get(name, 0) > bound):
-        return False
-    return covers_proofs(rights, name, signed) and all(
-        rights.count_newer_version_seats(name, seats.versions, place)
-        <= sum(
-            count
-            for each, count in counts
-            if count_too_old_versions(seats.versions, each.code.version or "") >= place
-        )
-        for place in range(1, len(seats.versions))
-    )
+    def list_shortfalls(self, leased: Mapping[str, int]) -> list[int]:
+        """Return how many seats the holders need beyond `leased`, in each way of counting them."""
+        rights, name, versions = self.state.rights, self.seats.feature, self.seats.versions
+        held = rights.terms.get(name, {})
+        by_terms, by_options, by_place = Counter[str](), Counter[str](), Counter[int]()
+        signed: dict[str, dict[str, int]] = {}
+        for each in self.feature.classes:
+            count = each.licensed if each.code.is_uncounted else leased.get(each.id, 0)
+            if each.code.pool_key:
+                signed.setdefault(each.terms, {})[each.id] = count
+            by_terms[each.terms] += count
+            by_options[parse_terms(each.terms).options] += count
+            by_place[count_too_old_versions(versions, each.code.version or "")] += count
+        for terms, count in held.items():
+            if (options := parse_terms(terms).options) in by_options:
+                by_options[options] -= count
+        bound = sum(sum(classes.values()) for classes in signed.values())
+        found = [
+            sum(max(0, held.get(terms, 0) - count) for terms, count in by_terms.items()),
+            (-by_options).total(),
+            rights.proofs.get(name, 0) - bound if self.feature.classes else 0,
+            count_uncovered_proofs(rights, name, signed),
+        ]
+        for place in range(1, len(versions)):
+            newer = sum(count for its, count in by_place.items() if its >= place)
+            found.append(rights.count_newer_version_seats(name, versions, place) - newer)
+        return [max(0, count) for count in found]

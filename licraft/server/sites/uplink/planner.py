@@ -10,9 +10,12 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Container, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
+from msgspec import structs
+
+from licraft.core.counting.lease_admission import is_recounting
 from licraft.core.counting.leased_license import count_claimed_seats
 from licraft.core.pool.state import PoolState
 from licraft.core.seat_distribution import MAX_SEATS
@@ -33,7 +36,7 @@ from licraft.server.sites.messages import (
     Wish,
     limit_wishes,
 )
-from licraft.server.sites.uplink.class_mix import ClassMix, fits
+from licraft.server.sites.uplink.class_mix import ClassMix
 from licraft.server.sites.uplink.turns import list_unserved_requests
 
 SPARE_FOR_S = 60.0
@@ -149,12 +152,8 @@ class LeasePlanner:
         lease = uplink.leases.get(seats.feature, _NO_LEASE)
         holds = Counter(lease.seats)
         ids = [*dict.fromkeys([*lease.kept, *(each.id for each in feature.classes)])]
-        if len(ids) > 1 and not (seats.excess_seats == 0 and fits(state, seats, feature, holds)):
-            holds |= Counter({id: min(n, seats.deployed) for id, n in lease.kept.items()})
-            # A code that was removed for a while may still have holders here.
-            terms = {each.id: each.terms for each in feature.classes if not each.code.is_uncounted}
-            if (claimed := count_claimed_seats(state.rights, seats.feature, terms)) - holds:
-                holds |= claimed | Counter(lease.kept)
+        if len(ids) > 1:
+            holds = _count_held_seats(ClassMix(state, seats, feature, lease.seats), lease.kept)
         if ids and not seats.is_unlimited:
             holds[ids[0]] += max(0, min(seats.deployed, MAX_SEATS) - holds.total())
         left_s = self._count_seconds_left(seats.feature, promised_s)
@@ -236,6 +235,12 @@ class LeasePlanner:
         )
         # Unused seats of one class do not serve the requests that are waiting for another.
         more = [Wish(row.classes, row.seats) for row in rows] if mix.is_mixed else []
+        first = _find_missing_seats(mix, rows[0], max(0, leased - in_use)) if rows else None
+        if first and more and max(0, leased - in_use) < rows[0].first:
+            parts = mix.allow_substitutes(first, rows[0].first)
+            if parts != [first]:
+                more[:1] = [*parts, Wish(first.classes, rows[0].seats - first.count)]
+                first = Wish(parts[0].classes, first.count)
         if (rest := wanted - leased - sum(wish.count for wish in more)) > 0:
             # Otherwise the parent would offer the seats again that the site has just returned.
             absent = [id for id in trend.floor if id not in mix.leased]
@@ -244,7 +249,6 @@ class LeasePlanner:
                 mix, trend.floor, absent if insists else mix.rank_by_use(), rest
             )
         report.more = list(limit_wishes(more[:MAX_WISHES], room))
-        first = _find_missing_seats(mix, rows[0], max(0, leased - in_use)) if rows else None
         missing = first.count if first else 0
         if 0 < missing <= room:
             report.first = first
@@ -281,7 +285,12 @@ class LeasePlanner:
         name, feature, leased = mix.seats.feature, mix.feature, mix.total
         report, requests = plan.reports[name], self._list_requests(demand)
         served = [each for each in requests if each.ticket in self._leased.uplink.turns[name]]
-        busy = report.in_use + sum(each.count for each in served)
+        in_use = report.in_use
+        if mix.is_mixed and not (requests or mix.seats.commuters):
+            # Holders of seats that the parent keeps, but no longer offers, need no leased ones.
+            unoffered = self._leased.count_kept(name) - leased
+            in_use -= max(0, min(in_use, unoffered, mix.count_uncovered()))
+        busy = in_use + sum(each.count for each in served)
         floor = min(feature.limits.floor, feature.most)
         needed = {id for each in served for id in each.classes} if mix.is_mixed else set()
         if mix.is_mixed and requests and not served and leased <= floor:
@@ -294,15 +303,20 @@ class LeasePlanner:
             mix, rows, requests, served, idle, feature.limits.cap - leased
         )
         report.queue = list(islice(queue, MAX_QUEUED))
+        if report.queue and leased <= kept and not (served or wanted):
+            # Seats that other pools wait for must go through the parent's queue instead.
+            report.queue[0] = _widen_request(mix, report.queue[0], requests)
         others = [id for id in mix.rank_by_use() if id not in wanted]
         spread = Counter({id: n for id, n in self._trends[name].floor.items() if id in others})
-        missing, order = max(floor, report.in_use) - leased, [*wanted, *others[::-1]]
+        missing, order = max(floor, in_use) - leased, [*wanted, *others[::-1]]
         if wanted and leased <= kept and not served:
             swapped = min(mix.find_spare(wanted).total(), mix.count_unleased(others))
+            if not (swapped or missing) and (moved := mix.find_substitutes(wanted, leased)).count:
+                swapped, others = moved.count, list(moved.classes)
             missing += swapped
             if swapped and leased >= feature.most:
                 kept, order = max(busy, leased - swapped), wanted
-        ids = [*dict.fromkeys([*others, *wanted])] if report.in_use > leased else others
+        ids = [*dict.fromkeys([*others, *wanted])] if in_use > leased else others
         report.more = _wish_for_seats(mix, spread, ids, min(missing, feature.most - leased))
         _shrink_to(plan, mix, kept, [id for id in order if id not in needed], spread)
 
@@ -375,6 +389,24 @@ class LeasePlanner:
         return min(feature.most, max(feature.limits.floor, needed))
 
 
+def _count_held_seats(mix: ClassMix, kept: Mapping[str, int]) -> Counter[str]:
+    """Return the leased seats, and those of the others in `kept` that holders may be using."""
+    seats, holds, uncovered = mix.seats, Counter(mix.leased), mix.count_uncovered()
+    if not (uncovered or seats.excess_seats or is_recounting(seats)):
+        return holds
+    holds |= Counter({id: min(count, seats.deployed) for id, count in kept.items()})
+    # A code that was removed for a while may still have holders here.
+    terms = {each.id: each.terms for each in mix.feature.classes if not each.code.is_uncounted}
+    if (claimed := count_claimed_seats(mix.state.rights, seats.feature, terms)) - holds:
+        return holds | claimed | Counter(kept)
+    if uncovered and mix.is_mixed:
+        # This lasts until those holders have finished, so it must not tie up the other classes.
+        for id in [id for id in terms if holds[id] > mix.leased.get(id, 0)]:
+            count = min(holds.total() - seats.deployed, holds[id] - mix.leased.get(id, 0))
+            holds = Counter(replace(mix, leased=holds).shrink(count, [id], {}))
+    return holds
+
+
 def _count_seats_to_keep(trend: _Trend, wanted: int, in_use: int, now: float) -> int:
     """Return the most seats that were wanted lately, once that has been less than the lease."""
     is_over = now - trend.spare_since_s > 2 * SPARE_FOR_S
@@ -444,6 +476,16 @@ def _find_missing_seats(mix: ClassMix, row: SeatDemand, idle: int) -> Wish:
         if 0 < row.first - count <= mix.count_unleased([id]):
             return Wish((id,), row.first - count)
     return Wish(row.classes, row.first)
+
+
+def _widen_request(
+    mix: ClassMix, missing: QueuedRequest, requests: Sequence[QueuedRequest]
+) -> QueuedRequest:
+    """Let one of the `requests` also wait for seats to which the site's holders could move."""
+    count = next(each.count for each in requests if each.ticket == missing.ticket)
+    classes = mix.allow_substitutes(Wish(missing.classes, missing.count), count)[0].classes
+    needs_proof = missing.needs_proof and classes == missing.classes
+    return structs.replace(missing, classes=classes, needs_proof=needs_proof)
 
 
 def _shrink_to(
