@@ -28,7 +28,7 @@ class SiteException(Enum):
     NO_PROOF = "an offline seat has no license proof, so take it from the parent"
     WITHIN_LEASE = "offline seats and bookings must end before the site's lease does"
     FLOOR = "seats within a floor serve the site's own queue first"
-    CAP = "at the cap, a lingering or replaced seat cannot move to another license code"
+    CODE_CHANGE = "a held seat moves to another license code only if the site can lease one more"
     QUEUE_DELAY = "requests in different pools that arrive within 2 seconds may change places"
     RENEWAL = "during an outage, the site follows one renewal and keeps its share of a smaller one"
     LOCAL_CHOICE = "of several editions or alternatives, a request gets one that its own pool has"

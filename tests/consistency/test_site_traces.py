@@ -201,6 +201,14 @@ TRACES = {
         )
         for change, version in {"has shrunk": 3, "has a smaller successor": 4}.items()
     },
+    "a lingering seat is of another edition, and the last free seat is reserved": (
+        install(Code("a", "cad", 1, linger_s=15), Code("b", "cad", 2, edition="pro")),
+        v.InstallPolicy(0, (v.Rule("reserve", "cad", ("ann",), seats=1),)),
+        v.Checkout(0, "r1", BOB, {"cad": 1}, edition="pro"),
+        v.Checkout(0, "r2", ANN, {"cad": 1}),
+        v.Checkin(0, "r2"),
+        v.Checkout(0, "r3", ANN, {"cad": 1}, edition="pro"),
+    ),
 }
 
 

@@ -71,12 +71,11 @@ def announce_site(
     lines = announce_codes(codes, {name: limits})
     lines += announce_policy(policy, [name]) if policy else []
     counted = [code.feature for code in codes if not code.price]
-    is_mixed = len(set(counted)) < len(counted)
     general = {
         SiteException.NO_PROOF: any(code.pool_key for code in codes),
         SiteException.WITHIN_LEASE: True,
         SiteException.FLOOR: any(each.floor for each in limits.values()),
-        SiteException.CAP: is_mixed and any(each.cap for each in limits.values()),
+        SiteException.CODE_CHANGE: len(set(counted)) < len(counted),
         SiteException.QUEUE_DELAY: True,
         SiteException.RENEWAL: any(code.expires for code in codes),
         SiteException.LOCAL_CHOICE: len(codes) > 1,
