@@ -209,6 +209,24 @@ TRACES = {
         v.Checkin(0, "r2"),
         v.Checkout(0, "r3", ANN, {"cad": 1}, edition="pro"),
     ),
+    **{
+        f"a group with a proof starts before {name} are leased": (
+            install(
+                Code("a", "cad", 1, is_bound=False),
+                Code("b", "cad", bound),
+                Code("c", "flow", inf, paid_with="cad", price=1, level=("host",)),
+            ),
+            v.Checkout(0, "r1", ANN, {"flow": 1}, proof=VENDOR),
+            v.Checkout(0, "r2", ANN, {"flow": 1}),
+            v.Checkout(0, "r3", ANN, {"flow": 1}, proof=VENDOR),
+        )
+        for name, bound in {"the unbound units": inf, "any units": 4}.items()
+    },
+    "only an unbound seat is left for a laptop": (
+        install(Code("a", "cad", 1), Code("b", "cad", 1, is_bound=False)),
+        v.Checkout(0, "r1", BOB, {"cad": 1}, proof=VENDOR),
+        v.TakeOffline(0, "r2", ANN, {"cad": 1}, hours=10),
+    ),
 }
 
 

@@ -311,7 +311,7 @@ class OfflineCheckoutHandler:
         user = client_fields(request.client).user
         if isinstance(find_place(self._state, feature, user, selection), Problem):
             return wanted
-        if provable is None or not provable.other_seats:
+        if provable is None or not (provable.is_partial or provable.other_seats):
             return proved
         own = await self._remote.find_lingering_ids(request)
         demand = self._claimer.required_claim(request, proved)

@@ -57,6 +57,8 @@ class ProvableSeats:
     """The fingerprints of the keys that signed the codes in `groups`."""
     places: tuple[PlaceClass, ...] = ()
     """The places for named users in those codes. There are none if they allow anyone."""
+    is_partial: bool = False
+    """Whether there are both such seats and others, even if a site has not leased them yet."""
 
 
 class PartlyProvableFeature(NamedTuple):
@@ -238,11 +240,14 @@ class ProofSigner:
         groups = group_codes(proving)
         terms_differ = len(groups) > 1 and state.version >= COUNTING_MIN_VERSION
         signers = tuple(sorted({vendor_of(code, self._vendor_keys()) for code in proving}))
-        needs_counting = terms_differ or bool(seats and other_seats)
-        # A site can lease the other seats at any moment, and would then have no counts.
-        needs_counting |= state.uplink is not None and bool(proving) and proving != valid
+        is_partial = bool(seats and other_seats)
+        needs_counting = terms_differ or is_partial
+        if state.uplink is not None and proving:
+            # A site can lease the other seats at any moment, and would then have no counts.
+            needs_counting |= proving != valid
+            is_partial |= set(proving) < set(valid)
         return ProvableSeats(
-            groups, seats, other_seats, needs_counting, signers, list_classes(proving)
+            groups, seats, other_seats, needs_counting, signers, list_classes(proving), is_partial
         )
 
     def _find_proving_codes(

@@ -206,8 +206,8 @@ class Pricing:
         """
         provable = self._signer.provable_seats(feature, vendors)
         seats = self._state.table.features.get(feature)
-        has_others = provable.other_seats or (seats and seats.excess_seats)
-        return f" proved by {','.join(provable.signers)}" if provable.seats and has_others else ""
+        has_others = provable.is_partial or (provable.seats and seats and seats.excess_seats)
+        return f" proved by {','.join(provable.signers)}" if has_others else ""
 
     def find_successor(
         self, feature: str, product: Product, vendors: tuple[str, ...]
