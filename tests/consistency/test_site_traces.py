@@ -227,6 +227,15 @@ TRACES = {
         v.Checkout(0, "r1", BOB, {"cad": 1}, proof=VENDOR),
         v.TakeOffline(0, "r2", ANN, {"cad": 1}, hours=10),
     ),
+    "a site swaps a seat for one that the requesting site must return first": (
+        install(Code("a", "cad", 7, version=2), Code("b", "cad", 3, version=3)),
+        v.SetLimits(0, "pune", floor=4),
+        v.SetLimits(0, "lyon", floor=6),
+        v.Checkout(0, "r1", CY, {"cad": 4}),
+        v.Checkout(0, "r2", ANN, {"cad": 3}),
+        v.SetLimits(0, "lyon"),
+        v.Checkout(0, "r3", ANN, {"cad": 3}, version=3),
+    ),
 }
 
 

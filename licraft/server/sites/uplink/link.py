@@ -57,7 +57,9 @@ _TIMEOUT_S, _CATALOG_TIMEOUT_S = 10.0, 60.0
 _PAUSE_S = 0.05
 """The shortest time between two requests."""
 _FIRST_RETRY_S, _LAST_RETRY_S = 0.5, 10.0
-_LAST_ASK_AGAIN_S = 30.0
+_FIRST_ASK_AGAIN_S, _LAST_ASK_AGAIN_S = 1.0, 30.0
+_FIRST_SWAP_AGAIN_S = 0.25
+"""Another pool holds a request until this site has swapped seats with those that others return."""
 _RETIRE_S = 0.5
 _REPLAN_S, _REPLAN_PER_FEATURE_S = 0.25, 0.0005
 """The pause between two plans while the log stands still. It is longer if planning costs more."""
@@ -291,7 +293,10 @@ class ParentLink:
             if report.first is not None and gained < report.first.count:
                 self._queued[name] = report.first
             if answer.catalog is None and gained < sum(wish.count for wish in report.more):
-                pause_s = min(2 * before.get(name, (0.0, _FIRST_RETRY_S))[1], _LAST_ASK_AGAIN_S)
+                is_swap = answer.contested and answer.contested.get(name)
+                pause_s = _FIRST_SWAP_AGAIN_S if is_swap else _FIRST_ASK_AGAIN_S
+                if name in before:
+                    pause_s = min(2 * before[name][1], _LAST_ASK_AGAIN_S)
                 self._refusals[name] = now + pause_s, pause_s
         self._short = answer.short
 
