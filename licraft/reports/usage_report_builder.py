@@ -352,6 +352,7 @@ class UsageReportBuilder(CheckoutReplay):
             latest = checkout.latest_end or seen
             usual_end_ms = steps[0].since_ms + usual[checkout.source_event.feature]
             end_ms = max(usual_end_ms, unix_ms(self._activity_before.get(latest, seen)))
+            latest = min(latest, self._find_next_unlogged_grant(checkout) or latest)
             self._add_checkout(checkout, steps, max(unix_ms(seen), min(end_ms, unix_ms(latest))))
         self._unended.clear()
 
