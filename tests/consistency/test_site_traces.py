@@ -234,8 +234,24 @@ TRACES = {
         v.Checkout(0, "r1", CY, {"cad": 4}),
         v.Checkout(0, "r2", ANN, {"cad": 3}),
         v.SetLimits(0, "lyon"),
+        *(v.Checkout(0, id, BOB, {"cad": 11}) for id in "xy"),  # These shift the timing of ticks.
         v.Checkout(0, "r3", ANN, {"cad": 3}, version=3),
     ),
+    **{
+        f"a request takes over a lingering seat of another {next(iter(old))}": (
+            install(
+                Code("a", "cad", 2, linger_s=15, **old), Code("b", "cad", 3, linger_s=15, **new)
+            ),
+            v.Checkout(0, "r1", ANN, {"cad": 1}, **old),
+            v.Checkout(0, "r2", BOB, {"cad": 5}),  # After this denial, sites keep no spare seats.
+            v.Checkin(0, "r1"),
+            v.Checkout(0, "r3", ANN, {"cad": 3}, **new),
+        )
+        for old, new in (
+            ({"edition": "basic"}, {"edition": "pro"}),
+            ({"version": 1}, {"version": 2}),
+        )
+    },
 }
 
 

@@ -55,7 +55,9 @@ class WaitCondition:
     other_parts: tuple[WaitCondition, ...] = field(default=(), compare=False)
     """What the request needs of its other features, unless this one is known to be used up."""
     taken_over: int = 0
-    """The part of `count` that the request would take over, and that a site need not lease."""
+    """The part of `count` that the request would take over, and that a site may already have."""
+    taken_ids: tuple[str, ...] = ()
+    """The IDs of the claims on those seats."""
 
     def seats_of(self, quota: str) -> int:
         """Return how much the request needs of a quota, which may be one of its product's."""

@@ -33,7 +33,13 @@ from licraft.server.license.leased_seats import LeasedClass, LeasedSeats
 from licraft.server.license.terms import CodeGroup
 from licraft.server.seats.grants import GrantManager
 from licraft.server.seats.queue_order import split_queue_key
-from licraft.server.seats.waiters import QueueEntry, QueueOrder, WaitDeadlines, Waiter
+from licraft.server.seats.waiters import (
+    QueueEntry,
+    QueueOrder,
+    WaitCondition,
+    WaitDeadlines,
+    Waiter,
+)
 from licraft.util.memoization import memoize_by
 
 _SEARCH_S = 2.5
@@ -301,7 +307,7 @@ class DemandPublisher:
             elif waiter.wait_reason not in NON_COMPETING_REASONS:
                 feature = waiter.condition.feature
                 if held or feature in self._gates or waiter.entry.age_s(now) >= _LOCAL_SEARCH_S:
-                    yield attempt, feature, waiter.count - waiter.condition.taken_over
+                    yield attempt, feature, waiter.count
 
     def _sum_up_parent(self, now: float) -> tuple[SeatDemand, ...]:
         sites: dict[tuple[str, tuple[str, ...]], str] = {}
@@ -367,7 +373,10 @@ class DemandPublisher:
         needs: _Needs = {}
         for attempt, feature, count in self._iter_waiting(now):
             waiter = attempt.waiter
-            key = waiter.entry, feature, self._list_fitting_classes(attempt, feature)
+            classes = self._list_fitting_classes(attempt, feature)
+            key = waiter.entry, feature, classes
+            if waiter.wait_list is not None and waiter.condition.taken_over:
+                count -= self._count_reusable_seats(waiter.condition, classes)
             needs_proof = bool(attempt.acquire_request.parts[0].nonce)
             need = needs.setdefault(key, _Need(waiter, waiter.order, count, count, needs_proof))
             need.least, need.most = min(need.least, count), max(need.most, count)
@@ -379,6 +388,18 @@ class DemandPublisher:
                 if is_between_polls or has_turn:
                     needs[entry, feature, classes] = need
         return needs
+
+    def _count_reusable_seats(self, condition: WaitCondition, ids: tuple[str, ...]) -> int:
+        """Return how many of the seats that a request takes over may be of the classes `ids`."""
+        found = self._leased.features().get(condition.feature)
+        lease = self._leased.uplink.leases.get(condition.feature)
+        if found is None or lease is None or len(ids) == len(found.classes):
+            return condition.taken_over
+        others = {each.terms for each in found.classes}
+        others -= {each.terms for each in found.classes if each.id in ids}
+        claims = filter(None, map(self._context.state.rights.held.get, condition.taken_ids))
+        unfit = sum(count for claim in claims for terms, count in claim.terms if terms in others)
+        return max(0, min(condition.taken_over - unfit, sum(lease.seats.get(id, 0) for id in ids)))
 
     def _list_fitting_classes(self, attempt: AcquireAttempt, feature: str) -> tuple[str, ...]:
         """Return the IDs of the classes of seats that would serve a request, best first."""

@@ -208,8 +208,9 @@ class WaitEvaluator:
             if quota_check.blocker is not None:
                 whole = _add_up_parts(request, plan)
                 waiting = self._build_wait_condition(attempt, plans, whole, quota_check)
-                seats = plan.takeover.seats
-                return replace(waiting, taken_over=seats) if 0 < seats < whole.count else waiting
+                if 0 < (seats := plan.takeover.seats) < whole.count:
+                    return replace(waiting, taken_over=seats, taken_ids=plan.takeover.claim_ids)
+                return waiting
         return self._build_seat_condition(attempt, plans, checks)
 
     def _build_seat_condition(
