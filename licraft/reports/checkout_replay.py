@@ -439,6 +439,10 @@ class CheckoutReplay(ABC):
             checkout.offline, checkout.offline_since = True, line.time
         if unix_ms(line.time) <= 0:  # The pool does not know when it was granted.
             checkout.start = checkout.offline_since = None
+        elif any(times[-1] > line.time for times in self._interruptions.values() if times):
+            # A crash may have lost the grant. The pool lists it in whole seconds, and another
+            # checkout may have had the seats earlier in that second.
+            checkout.start = min(line.time.replace(microsecond=999_000), max(now, line.time))
         if line.time < now - _LISTING_LAG:
             self._request_earlier_events_for_grant(checkout, _LATEST)
         self._note_unlogged_grant(checkout)
