@@ -39,6 +39,7 @@ from licraft.server.seats.quota_waiters import QuotaWaiterRegistry, limit_quota_
 from licraft.server.seats.waiters import QueueOrder
 
 _RESERVED = "reserved"
+_OF_LICENSE_CODES = (QuotaKind.VERSION, QuotaKind.PROOFS, QuotaKind.TERMS)
 _CAPS = (QuotaKind.CAP, QuotaKind.MEMBERS, QuotaKind.TABLE)
 
 
@@ -117,6 +118,8 @@ class QuotaChecker:
         for name in quotas:
             if not self._quota_waiters.has_waiters(name):
                 continue
+            if plan.kind is GrantKind.BOOKED and quota.kind in _OF_LICENSE_CODES:
+                continue  # The earlier requests may be waiting for the step's job to end.
             blocked = self._check_earlier_waiters(name, quotas, demand, order, awaited, may_pass)
             if blocked is not None:
                 return blocked
