@@ -401,7 +401,9 @@ class SharedSeatManager:
         if self._shareable_at_start is None:
             restored = itertools.chain.from_iterable(self._grants.ledger.iter_batches())
             self._shareable_at_start = frozenset(
-                each.id for each in restored if self.is_shareable(each.feature) and self._may_be_shared(each)
+                each.id
+                for each in restored
+                if self.is_shareable(each.feature) and self._may_be_shared(each)
             )
             self._started_s = self._context.now()
         return self._shareable_at_start

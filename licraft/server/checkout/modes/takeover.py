@@ -164,8 +164,6 @@ class TakeoverPlanner:
             # An exchange for more seats is an ordinary checkout, and a group needs unused ones.
             seats += old.count if old.count >= request.count and not request.is_leveled else 0
         excess = self._grants.state.table.features[request.feature].excess_seats
-        if excess and not lingering:
-            seats = 0
         ids = (*([old.id] if old else ()), *(each.id for each in lingering), *need.scope.taken_ids)
         claims = tuple(self._iter_group_claims(lingering, group_units))
         passed = (*need.scope.freed_claims, *self._iter_passed_claims(need, lingering, group_units))
