@@ -34,7 +34,7 @@ test-gate: .venv/dev.stamp
 
 # The tests in virtual time, against the compiled modules of a wheel (see setup.py).
 # The directories only save collection time: the marker, set in tests/conftest.py, selects the tests.
-COMPILED_TESTS ?= tests/scenario tests/property tests/unit/api tests/unit/core tests/unit/server
+COMPILED_TESTS ?= tests/property tests/scenario tests/unit/api tests/unit/core tests/unit/server
 test-compiled: WORKERS = -n 2
 test-compiled: build/compiled.stamp
 	@cd build/compiled && HYPOTHESIS_PROFILE=ci $(PYTEST) -m "compiled and not soak" $(COMPILED_TESTS) $(ARGS)
@@ -65,7 +65,7 @@ check: .venv/dev.stamp docs
 	$(BIN)/ruff check .
 	$(BIN)/mypy licraft benchmarks
 	npx --yes @biomejs/biome@2.6.11 lint --error-on-warnings
-	$(BIN)/python -m pytest -q tests/architecture
+	$(BIN)/python -m pytest -q -m "not (gate or soak)" tests/architecture
 
 # Fill pytest's bytecode cache once. In a new checkout, every worker would compile all tests.
 # Errors are left for the test run to report.

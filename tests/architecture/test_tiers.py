@@ -50,6 +50,7 @@ def make(tmp_path):
     return run
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("target", "expected"),
     [
@@ -62,6 +63,7 @@ def test_markers_alone_select_a_tier(make, target, expected):
     assert {line.split("::")[1] for line in lines if line.startswith("PASSED")} == expected
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "skipped",
     [
@@ -79,6 +81,7 @@ def test_a_skip_fails_the_gate(make, skipped):
     assert "no spin" in done.stdout
 
 
+@pytest.mark.gate
 def test_a_skip_is_allowed_outside_the_gate_but_a_warning_is_not(make):
     module = "import pytest\ndef test_skip(): pytest.skip()\ndef test_leak(): open(__file__)\n"
     assert "1 failed, 1 skipped" in make("test", module).stdout

@@ -44,6 +44,7 @@ REGRESSION_SEEDS = (
 )
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("seed", REGRESSION_SEEDS)
 def test_a_seed_that_once_disagreed_agrees(seed):
     Run(generate(seed)).play()

@@ -53,6 +53,7 @@ HAPPENS = (
 """The coverage counters for the situations that the protocol's rules address."""
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("scenario", sorted(SCENARIOS))
 def test_scenario_violates_no_invariant(scenario):
     _, plan = chosen(1, scenario)
@@ -105,6 +106,7 @@ def test_without_faults_no_seat_is_lost_and_no_server_fails():
         assert not happened[what], what
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("longer", [(), pytest.param((1, 6, 24), marks=pytest.mark.soak)])
 def test_a_seed_is_the_same_run_in_another_process(longer):
     """The other process has a different hash seed, so its sets iterate in a different order."""

@@ -122,6 +122,7 @@ def test_normalizing_preserves_the_line_count_and_finds_whole_blocks_only(text):
         read_yaml(text)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "piece", [*PIECES, "LIC1.a.", "LIC1.eyJ ", KEY, "x" * 50 + "\n", "a:\n", "> \n"]
 )

@@ -139,6 +139,7 @@ def with_600_files(config: Path) -> list[str]:
     return ["sh", "-c", 'ulimit -n 600; exec "$@"', "sh", *build_run_command(config)]
 
 
+@pytest.mark.gate
 def test_more_clients_than_open_files_cost_no_seat_and_leave_files_spare(make_pool: MakePool):
     pool = make_pool({"cad": 1}, servers=1)
     (name,) = pool.names

@@ -67,6 +67,7 @@ def pool(make_pool):
     return pool
 
 
+@pytest.mark.gate
 def test_deploy_recover_from_the_witness_and_restore_a_backup(pool, tmp_path):
     assert run(pool, "deploy", "gamma") == "gamma: reloaded\n"
 

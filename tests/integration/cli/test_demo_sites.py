@@ -37,6 +37,7 @@ def run_demo(tmp_path, *options):
         print(output.read_text())
 
 
+@pytest.mark.gate
 def test_the_printed_commands_cut_and_restore_a_link(tmp_path):
     options = "--sites", "--servers=1", "--feature=cad=20", f"--port={free_demo_port()}"
     with run_demo(tmp_path, *options) as read_output:

@@ -185,6 +185,7 @@ def test_each_seat_in_a_heartbeat_gets_its_own_result(pool, clock):
         assert len(confirming["tokens"]) == 1
 
 
+@pytest.mark.gate
 def test_thousand_seats_fail_over_in_a_few_requests(pool, clock):
     alpha, beta = pool.members[:2]
     beta.always[BEAT] = moved("adopted", "beta")

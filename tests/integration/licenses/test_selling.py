@@ -61,6 +61,7 @@ def write_orders(pool_key):
     Path("orders.csv").write_text("\r\n".join(rows), "utf-8-sig")
 
 
+@pytest.mark.gate
 def test_the_manuals_recipe_serves_200_customers(pool, monkeypatch):
     earlier, _, recipe = PAGE.read_text("utf-8").partition("Serve many customers")
     keygen, *commands = [

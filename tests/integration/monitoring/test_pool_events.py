@@ -73,6 +73,7 @@ def test_stopping_server_closes_its_streams_and_peers_report_it_down(make_pool):
         assert any(event["text"] == f"{stopped} is down" for event in news)
 
 
+@pytest.mark.gate
 def test_stalled_subscriber_does_not_block_others(calm):
     # Nothing is read from the first stream.
     with events(calm, "alpha"), events(calm, "alpha", kind="returned", feature="cam") as told:

@@ -63,6 +63,7 @@ exec(open("setup.py").read())
 """
 
 
+@pytest.mark.gate
 def test_the_files_for_a_container_are_enough_to_build_licraft(tmp_path):
     pytest.importorskip("setuptools")
     context = tmp_path / "context"

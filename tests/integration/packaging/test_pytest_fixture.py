@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 TEST = """
 from licraft.client import Client
 from licraft.testing import PriceCode
@@ -20,6 +22,7 @@ def test_a_product(licraft_pool_factory):
 """
 
 
+@pytest.mark.gate
 def test_a_test_has_a_real_pool(tmp_path):
     (tmp_path / "test_mine.py").write_text(TEST)
     command = [sys.executable, "-m", "pytest", "-q", "."]

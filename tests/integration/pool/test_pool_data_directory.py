@@ -87,6 +87,7 @@ def test_a_server_that_lost_its_data_is_refused_until_it_has_it_again(used, tmp_
     used.wait_ready("gamma")
 
 
+@pytest.mark.gate
 def test_removed_server_exits_permanently_and_can_rejoin(used):
     used.start("alpha", "beta")
     used.wait_ready("alpha", "beta")

@@ -110,6 +110,7 @@ def test_python_client_continues_at_the_parent_and_then_starts_at_the_site(pools
     assert (raised.value.use_parent, raised.value.server) == (False, pools.urls[0])
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("wait_ms", [0, 600_000])
 def test_c_client_continues_at_the_parent_and_then_starts_at_the_site(pools, bob, claims, wait_ms):
     program = claims(pools.urls, token=pools.token, user="ann", vendor_key=pools.key)
@@ -127,6 +128,7 @@ def test_a_repeated_id_gets_no_second_seat_at_the_site(pools, bob):
         assert pools.held() == [0, 1]
 
 
+@pytest.mark.gate
 def test_without_the_parent_clients_report_the_reason_of_the_site(pools, claims):
     reason = "named users are counted by the parent.*parent pool is unavailable"
     with pools.client(pools.cut_off) as client, pytest.raises(NotLicensed, match=reason):
@@ -136,6 +138,7 @@ def test_without_the_parent_clients_report_the_reason_of_the_site(pools, claims)
     assert re.search(reason, report.text)
 
 
+@pytest.mark.gate
 def test_without_the_parent_a_reserved_user_waits_at_the_site(pools, bob, claims):
     def wait_for_queue():
         wait_for(lambda: pools.site.get("alpha", "/v1/queue")["waiting"], READY_S, "it waits")
@@ -151,6 +154,7 @@ def test_without_the_parent_a_reserved_user_waits_at_the_site(pools, bob, claims
     assert program.held().held
 
 
+@pytest.mark.gate
 def test_offline_seats_come_from_the_parent_and_return_there(pools, claims, tmp_path, monkeypatch):
     monkeypatch.setenv("LICRAFT_OFFLINE", str(tmp_path / "offline"))
     with pools.client(vendor_key=pools.key) as client:

@@ -83,6 +83,7 @@ def test_delegation_limits_what_a_site_may_grant(pool, content, accepted):
             client.checkout("cad")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("features", "accepted"), [(["cad"], True), (["sim"], False)])
 def test_c_client_enforces_the_delegation_too(pool, commands, tmp_path, features, accepted):
     Site(pool, features=features)

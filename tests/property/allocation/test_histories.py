@@ -5,6 +5,7 @@ they do not have and adopt checkouts that never existed, and any entry may be re
 position.
 """
 
+import pytest
 from hypothesis import given
 from seat_model import FREE, SeatModel
 from support.pools import FEATURES
@@ -68,6 +69,7 @@ def test_seats_are_conserved(log):
             assert pool is None or sum(seats_of(state, feature).values()) == has
 
 
+@pytest.mark.gate
 @given(histories(administered=True))
 def test_whatever_administrators_decide_the_state_is_sound(log):
     """Every administrative command is reported exactly once, whether or not it took effect, and
@@ -88,6 +90,7 @@ def test_whatever_administrators_decide_the_state_is_sound(log):
         assert state.audit.count == told + (decided if counts else 0)
 
 
+@pytest.mark.gate
 @given(histories())
 def test_no_free_seat_lies_idle_while_a_request_waits_for_it(log):
     state = PoolState()

@@ -279,6 +279,7 @@ def run(seed: int):
     run_virtual(Run(seed).run())
 
 
+@pytest.mark.gate
 @given(st.integers(0, 2**32))
 @example(75)  # Sharers at two servers ask at once for a lingering seat.
 @examples(0.25)

@@ -110,6 +110,7 @@ def play(seed):
     run_virtual(main())
 
 
+@pytest.mark.gate
 @examples(0.1)
 @given(st.integers(0, 2**32))
 def test_no_more_people_rely_on_seats_than_were_named(seed):

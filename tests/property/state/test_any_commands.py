@@ -11,6 +11,7 @@ from licraft.core.seats.quota import QuotaClaim
 MIN_WALKS, MAX_WALKS = 20, 200
 
 
+@pytest.mark.gate
 def test_a_random_walk_over_all_commands():
     """Any new command changes all walks, so this continues until the rarest has had an effect."""
     assert set(PLAUSIBLE) == set(RULES)

@@ -75,6 +75,7 @@ def test_any_bytes(data):
     accepted(V + data)
 
 
+@pytest.mark.gate
 @given(
     st.recursive(
         st.none() | st.booleans() | st.integers() | st.floats() | st.text(max_size=5),

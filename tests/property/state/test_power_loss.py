@@ -92,6 +92,7 @@ def test_power_loss_at_every_step(run, end):
     assert cut_everywhere(MemoryDisk, RUNS[run], end) > 15
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("run", RUNS)
 def test_power_loss_at_every_step_of_recovery(run):
     """After each cut of the run, the start is cut at each of its steps, and after that another."""
@@ -250,6 +251,7 @@ def is_caught(broken: type[MemoryDisk]) -> bool:
     return False
 
 
+@pytest.mark.gate
 def test_only_real_damage_is_refused_and_the_file_is_named():
     """Every flipped bit of a directory that was synced, and every file that is missing."""
     disk = MemoryDisk(random.Random(1))

@@ -71,6 +71,7 @@ def order(random, state):
     return data
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("seed", range(3))
 async def test_all_servers_keep_running(seed):
     await live(seed)

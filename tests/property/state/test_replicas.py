@@ -1,5 +1,6 @@
 """All servers that applied the same log have the same state, also from a snapshot."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from support.profiles import examples
@@ -29,6 +30,7 @@ def test_two_replicas_agree_at_every_index(log):
     assert [encode_entry(entry, LATEST_STATE_VERSION) for entry in log] == encoded
 
 
+@pytest.mark.gate
 @given(histories(administered=True, sites=True), st.data())
 def test_a_snapshot_and_the_tail_are_the_whole_log(log, data):
     def follow(state: PoolState, start: int, end: int) -> list[AppliedEntry]:

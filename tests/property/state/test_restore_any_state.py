@@ -88,6 +88,7 @@ def content(state):
     return state.table, state.kept, bookings, state.rights.held, state.contacts, state.ttl_s
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("seed", range(12))
 def test_a_random_pool_is_restored_from_its_archive_in_parts_as_in_one(seed, tmp_path, monkeypatch):
     monkeypatch.setattr(backup_parts, "_ONE_LINE_BYTES", seed % 2 * 10**6)

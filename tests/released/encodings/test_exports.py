@@ -56,6 +56,7 @@ def offline_features(url):
 # --- Backups ---
 
 
+@pytest.mark.gate
 def test_a_pool_is_restored_from_an_archive(folder):
     restored = exports.restore_archive(folder)
     assert list(data.lost(restored_by_the_release(folder), restored)) == []
@@ -66,6 +67,7 @@ def test_a_pool_is_restored_from_an_archive(folder):
     assert "denied" in {event["kind"] for event in restored["usage"]}
 
 
+@pytest.mark.gate
 def test_a_pool_is_restored_through_the_api(folder):
     expected = restored_by_the_release(folder)
     del expected["usage"]  # Only the archive has the usage log.
@@ -123,6 +125,7 @@ def test_a_returned_seat_stays_unusable(folder, tmp_path, offline_url):
         client.checkout("cam")
 
 
+@pytest.mark.gate
 def test_recorded_request_and_return_texts_are_processed(folder, tmp_path):
     request = (folder / "by-hand/requested/request.txt").read_text()
     returned = (folder / "by-hand/returned/return.txt").read_text()

@@ -180,6 +180,7 @@ def enlarged(saved, count):
     return msgspec.structs.replace(saved, state=encode_backup(state))
 
 
+@pytest.mark.gate
 async def test_interrupted_multipart_restore_blocks_licenses_until_it_is_completed(lost):
     large = enlarged(lost, 2500)  # More than one command of the log can hold.
     async with InProcessPool() as pool:

@@ -138,6 +138,7 @@ async def test_requests_are_served_in_order_however_many_seats_they_ask_for():
         assert small.done()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("count", [1, 3])
 def test_seats_go_directly_to_the_request_that_has_waited_longest_at_any_server(count):
     """Each freed seat moves once, and does not bounce between two servers."""

@@ -134,6 +134,7 @@ async def test_borrowing_for_a_request_is_not_delayed_by_a_failed_borrow_for_hea
         assert pool.now() - begun_s < 0.2
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("seed", range(20))
 async def test_no_seat_stays_unused_while_a_request_waits_for_it(seed):
     rng = random.Random(seed)
@@ -205,6 +206,7 @@ async def test_seats_that_moved_do_not_move_back_by_themselves():
         assert allocated(pool) == seats
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("fate", [late(4.0), LOST, UNHEARD, DROPPED, twice(0.5), twice(5.0)])
 @pytest.mark.parametrize("kind", [Release, Borrow])
 async def test_late_lost_or_duplicated_borrow_commands_never_duplicate_a_seat(kind, fate):
@@ -318,6 +320,7 @@ async def test_a_borrow_that_a_snapshot_shows_as_exhausted_is_withdrawn_with_its
         assert not pool.server("alpha").state.table.features["cad"].pending
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("first", ["alpha", "beta", "gamma"])
 @pytest.mark.parametrize("seats", [1, 8])
 async def test_a_request_gets_seats_that_are_on_their_way_to_a_server_as_a_reserve(first, seats):

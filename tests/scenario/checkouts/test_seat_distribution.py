@@ -202,6 +202,7 @@ async def test_seats_of_one_server_retire_and_the_others_go_on_granting():
         assert pool.server("alpha").admin.views.pool_status().trouble == []
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("fate", [late(4.0), LOST, UNHEARD, DROPPED, twice(0.5), twice(5.0)])
 @pytest.mark.parametrize("kind", [AddAllocations, Release, SetDistribution])
 async def test_change_takes_effect_once_even_if_its_entry_is_late_lost_or_duplicated(kind, fate):

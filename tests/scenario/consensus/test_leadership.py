@@ -68,6 +68,7 @@ async def test_without_handback_leadership_stays():
         assert pool.leader == "gamma"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("at", ["alpha", "beta", "gamma"])
 async def test_an_administrator_hands_leadership_over_at_any_server(at):
     async with InProcessPool(3) as pool:

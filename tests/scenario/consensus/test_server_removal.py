@@ -55,6 +55,7 @@ async def test_unused_seats_of_a_leaving_server_are_free_at_once(at):
         await checkout_seats(pool, "alpha", 26)
 
 
+@pytest.mark.gate
 async def test_held_seats_return_to_the_pool_only_after_their_checkouts_expire():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
@@ -122,6 +123,7 @@ async def test_a_client_of_a_server_that_leaves_keeps_its_seat_at_another():
         assert moved[0].status == "adopted"
 
 
+@pytest.mark.gate
 async def test_server_paused_during_its_removal_grants_nothing_when_it_resumes():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
@@ -137,6 +139,7 @@ async def test_server_paused_during_its_removal_grants_nothing_when_it_resumes()
             await pool.advance(0.05)
 
 
+@pytest.mark.gate
 async def test_a_server_that_is_down_already_is_gone_as_soon_as_its_seats_are_reclaimed():
     async with InProcessPool(3) as pool:
         await pool.install({"cad": 30})
@@ -155,6 +158,7 @@ async def test_a_server_that_is_down_already_is_gone_as_soon_as_its_seats_are_re
         assert status == 503
 
 
+@pytest.mark.gate
 async def test_new_leader_continues_a_removal():
     async with InProcessPool(4) as pool:
         await pool.install({"cad": 40})

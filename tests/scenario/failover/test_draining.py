@@ -121,6 +121,7 @@ async def test_client_moves_with_its_seats_even_if_all_seats_are_in_use():
         assert allocated(pool) == {"alpha": 4, "beta": 2}
 
 
+@pytest.mark.gate
 async def test_a_client_that_reaches_no_other_server_keeps_its_seat():
     """The other servers are healthy, but this client never contacts them, as if they were
     unreachable.
@@ -298,6 +299,7 @@ async def test_a_drained_leader_is_not_the_first_in_the_list_for_clients(monkeyp
             assert (view.leader, view.priority) == ("alpha", ["beta", "gamma", "alpha"])
 
 
+@pytest.mark.gate
 async def test_if_all_servers_are_drained_they_renew_and_grant_nothing():
     async with a_pool() as pool:
         await pool.install({"cad": 6})
@@ -478,6 +480,7 @@ async def test_a_server_gets_its_share_after_a_drain_as_seats_come_free():
         await pool.until(lambda: shares(pool) == [20, 15, 5], within_s=5.0)
 
 
+@pytest.mark.gate
 async def test_no_seats_go_to_a_server_that_is_down_or_recovers():
     async with a_pool() as pool:
         await install_with_distribution(pool)

@@ -24,6 +24,7 @@ async def move(pool, token, to):
     raise AssertionError(f"the checkout never came to {to}")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("restarted", ["", "beta", "gamma"])
 @pytest.mark.parametrize("why", ["drained", "killed"])
 @pytest.mark.usefixtures("handovers")

@@ -138,6 +138,7 @@ async def test_a_follower_on_a_slow_link_stays_down_after_its_first_relapse():
         await pool.until(pool.serving, within_s=5 * LEASE_S)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("fault", [slow_disk, hanging_disk])
 async def test_every_server_reports_the_slow_disk_until_it_recovers(fault):
     async with a_pool() as pool:
@@ -199,6 +200,7 @@ async def test_if_all_disks_are_slow_the_leader_stays_and_all_serve():
         assert all(server_state(pool, name).incarnation == 1 for name in pool.names)
 
 
+@pytest.mark.gate
 async def test_a_flapping_server_comes_up_early_if_the_pool_needs_it():
     async with a_pool() as pool:
         failing = asyncio.create_task(crash_loop(pool, "beta"))

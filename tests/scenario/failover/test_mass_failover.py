@@ -37,6 +37,7 @@ async def fill_gamma(pool: InProcessPool) -> list[str]:
     return [await must_checkout(pool, "gamma") for _ in range(CLIENTS)]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("state", ["marked down", "not yet marked down", "draining"])
 async def test_moves_in_a_burst_share_log_entries(state):
     async with make_failover_pool() as pool:

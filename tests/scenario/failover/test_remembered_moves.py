@@ -157,6 +157,7 @@ async def test_moves_from_a_server_that_is_down_are_forgotten_when_it_is_back_or
         assert gamma.reclaimed is not returns
 
 
+@pytest.mark.gate
 @pytest.mark.usefixtures("handovers")
 async def test_memory_stays_bounded_when_clients_keep_moving():
     """One log entry makes the pool forget all moves that are old enough."""

@@ -57,6 +57,7 @@ async def test_silent_holder_keeps_its_seat_for_the_ttl_that_it_was_given(ttls_s
         assert relied_s < await next_grant_s(pool, "beta") < relied_s + 25.0
 
 
+@pytest.mark.gate
 async def test_server_that_missed_the_change_issues_the_old_ttl_until_its_lease_expires():
     async with InProcessPool(3, lease_s=10.0) as pool:
         await pool.install({"cad": 1})

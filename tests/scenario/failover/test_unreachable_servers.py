@@ -17,6 +17,7 @@ TTL_S = 12.0
 SEATS = 20
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("cut", [("gamma",), ("gamma", "alpha")])
 @pytest.mark.parametrize("forwards", [True, False])
 async def test_drained_servers_take_clients_that_reach_no_other_and_send_them_back_later(

@@ -185,6 +185,7 @@ async def test_only_the_owner_can_use_or_end_a_booking(pool, user):
         assert pool_held_count(pool) == 0
 
 
+@pytest.mark.gate
 async def test_expired_step_returns_its_seat_to_the_booking_and_can_reacquire_it(pool):
     async with pool:
         await pool.install({"cad": 1})
@@ -294,6 +295,7 @@ async def test_planned_booking_gets_its_seats_at_its_start_time_ahead_of_waiting
         waiting.cancel()
 
 
+@pytest.mark.gate
 async def test_waiting_planned_booking_survives_a_leader_crash(pool):
     async with pool:
         await pool.install({"cad": 1})

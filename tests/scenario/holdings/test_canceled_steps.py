@@ -28,6 +28,7 @@ def start_step(pool, server, id):
     return asyncio.ensure_future(pool.checkout_all(server, request))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("successor", ["another step", "a repetition", "a simultaneous repetition"])
 async def test_a_step_can_be_canceled_at_any_moment(successor):
     async with booked_pool() as pool:

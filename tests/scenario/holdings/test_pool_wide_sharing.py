@@ -122,6 +122,7 @@ async def test_share_limit_is_not_exceeded_before_all_clients_have_failed_over(p
         assert (await request_seat(pool, "gamma", "3")).code == "no_seats"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("new_at", "old_at"), [("alpha", "gamma"), ("gamma", "alpha"), ("gamma",) * 2]
 )

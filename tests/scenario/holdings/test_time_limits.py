@@ -90,6 +90,7 @@ async def test_a_checkout_ends_after_a_warning_and_others_do_not(pool):
         assert (await SimulatedHolder(pool).start()).seat.ends_in == pytest.approx(60.0)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("event", ["balancer", "crash", "restart", "reboot", "sleep", "replace"])
 async def test_time_limit_continues_across_failovers_and_restarts(pool, event):
     async with pool:

@@ -143,6 +143,7 @@ NEXT_YEAR = {
 }
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("kind", NEXT_YEAR)
 async def test_a_code_for_next_year_leaves_this_years_seats_alone_until_then(kind):
     async with a_pool() as pool:

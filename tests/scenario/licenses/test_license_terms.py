@@ -212,6 +212,7 @@ async def test_no_more_holders_move_to_a_renewal_than_it_has_seats():
         assert Counter(each.code.id for each in holders if each.is_licensed) == {"old": 3, "new": 2}
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("proof", [0, 3])
 @pytest.mark.parametrize("crash", [False, True])
 async def test_seats_granted_before_a_second_code_count_under_their_own(proof, crash):

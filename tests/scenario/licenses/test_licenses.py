@@ -452,6 +452,7 @@ async def test_there_is_no_warning_if_another_code_takes_over_at_once():
         assert servers_alerting(pool, "expires") == []
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("following", "days"),
     [

@@ -154,6 +154,7 @@ async def test_existing_holders_are_counted_when_an_older_version_is_added(pool)
         assert len(await checkout_concurrently(pool, "2025", 4)) == 3
 
 
+@pytest.mark.gate
 async def test_holders_at_a_server_that_is_down_are_counted(pool):
     async with pool:
         await install(pool, {"2026": 2})
@@ -271,6 +272,7 @@ async def test_reacquired_checkout_of_the_newest_version_needs_a_seat_of_that_ve
         assert isinstance(await request_seat(pool, second, "2026"), Problem)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("moves", [False, True])
 @pytest.mark.parametrize("version", ["2025", None])
 @pytest.mark.usefixtures("handovers")

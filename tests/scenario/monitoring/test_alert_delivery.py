@@ -263,6 +263,7 @@ async def test_alert_is_delivered_once_even_if_the_leader_crashes(message, peopl
         assert not any(line.startswith("RESOLVED: ") for line in found)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("message", CUT_OFF)
 async def test_alert_is_delivered_once_without_a_leader(message, people, monkeypatch):
     channels, got = people
@@ -274,6 +275,7 @@ async def test_alert_is_delivered_once_without_a_leader(message, people, monkeyp
     assert [len(lines) for lines in got(message)] == [1, 1, 1]
 
 
+@pytest.mark.gate
 async def test_failing_channel_is_reported_once(people):
     channels, got = people
     dead = WebhookChannel(f"http://127.0.0.1:{free_ports(1)[0]}/")

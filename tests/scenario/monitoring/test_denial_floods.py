@@ -15,6 +15,7 @@ from licraft.testing import InProcessPool
 REFUSED = 3000
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("wish", ["nothing", "thing {}", "cad"])
 async def test_flood_of_denials_is_aggregated_into_a_few_log_lines(wish):
     async with InProcessPool(3) as pool:

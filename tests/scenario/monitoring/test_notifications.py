@@ -40,6 +40,7 @@ def a_pool(*channels, after_s=10.0):
     return InProcessPool(3, channels=channels, notify_after_s=after_s)
 
 
+@pytest.mark.gate
 async def test_alert_is_sent_once_when_raised_and_once_when_resolved(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})
@@ -98,6 +99,7 @@ async def test_leader_crash_after_sending_causes_a_duplicate_with_the_same_id(pe
         assert len(set(ids)) == 1
 
 
+@pytest.mark.gate
 async def test_failing_channel_causes_no_duplicates_on_other_channels(people):
     chat = RecordingChannel()
     async with a_pool(people, chat) as pool:
@@ -116,6 +118,7 @@ async def test_failing_channel_causes_no_duplicates_on_other_channels(people):
         assert people.heard().count(line) == 1
 
 
+@pytest.mark.gate
 async def test_servers_whose_names_differ_in_a_digit_get_separate_alerts(people):
     async with InProcessPool([f"lic{n}" for n in range(5)], channels=[people]) as pool:
         await pool.install({"cad": 6})
@@ -225,6 +228,7 @@ def quorum_messages(people):
     return [message for message in people.got if "cannot reach a majority" in message.text]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("restarted", [False, True])
 async def test_surviving_server_reports_the_loss_and_the_return_of_quorum(people, restarted):
     async with a_pool(people) as pool:
@@ -256,6 +260,7 @@ async def test_next_server_of_a_minority_repeats_the_notification_with_the_same_
         assert (first.server, second.server, first.id) == ("delta", "epsilon", second.id)
 
 
+@pytest.mark.gate
 async def test_a_server_whose_network_was_gone_sends_only_the_resolution(people):
     async with a_pool(people) as pool:
         await pool.install({"cad": 6})

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
 from licraft.schema.pool import SavedUsage
 from licraft.schema.servers import ServerRequest
@@ -24,6 +26,7 @@ async def use(pool, at, times):
     await pool.advance(10.0)
 
 
+@pytest.mark.gate
 async def test_each_grant_is_logged_once_after_every_server_has_been_replaced():
     async with InProcessPool(3, raft=True, ttl_s=12.0) as pool:
         await pool.install({"cad": 6})

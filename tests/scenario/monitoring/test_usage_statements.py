@@ -103,6 +103,7 @@ async def test_a_crashed_job_step_counts_until_its_last_heartbeat():
         await assert_usage(pool, 4, 3 * 12)  # Creating the booking is a brief checkout.
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("failure", ["drain", "crash", "partition", "short partition"])
 @pytest.mark.parametrize("ending", ["checkin", "crash"])
 async def test_a_seat_that_moves_counts_once(failure, ending):

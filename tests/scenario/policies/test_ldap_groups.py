@@ -134,6 +134,7 @@ async def test_an_outage_locks_nobody_out_and_raises_an_alert(pool, directory):
         await pool.until(lambda: not alerts(pool))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("members", "details"),
     [
@@ -233,6 +234,7 @@ async def test_a_policy_from_an_earlier_release_keeps_its_meaning(pool):
         assert (await allowed(pool, "guest"), alerts(pool)) == ("guest", ["policy_problem"])
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("leader_has", ["no settings", "no route", "crashed"])
 async def test_another_server_synchronizes_if_the_leader_cannot(pool, directory, leader_has):
     unreachable = FakeDirectory()
@@ -327,6 +329,7 @@ async def test_a_change_forgets_neither_a_down_server_nor_an_address(pool, direc
         assert await seat(pool, "erin") == "limit_reached"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "clients",
     ["for: group design, except: address 10.0.0.0/8", "for: 'group interns, without address'"],

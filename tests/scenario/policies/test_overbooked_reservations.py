@@ -4,6 +4,8 @@ changed.
 
 from datetime import datetime, timedelta
 
+import pytest
+
 from licraft.schema.features import AllocationsRequest
 from licraft.schema.policies import PolicyRequest
 from licraft.testing import InProcessPool
@@ -53,6 +55,7 @@ async def test_retired_seats_cannot_be_reserved(pool):
         assert "cad (6 reserved, 4 available)" in reservation_alerts(pool)[0]
 
 
+@pytest.mark.gate
 async def test_overbooking_alert_follows_the_hours_of_a_reservation(pool):
     async with pool:
         await pool.install({"cad": 6})

@@ -159,6 +159,7 @@ async def test_dry_run_and_rule_listing_do_not_count_idle_shares(pool):
         assert not (await server.check("cad", 2, "", "ann", "ws12")).reason
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("limit", [1, 2])
 async def test_failed_server_never_has_the_last_seat_of_a_limit_as_a_share(pool, limit):
     async with pool:

@@ -117,6 +117,7 @@ def shows_code(seat, code):
     return not isinstance(seat, Problem) and parse_ticket(seat.ticket)[0].code == code.code
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("level", ["", "user"])
 @pytest.mark.parametrize("is_released", [False, True])
 async def test_units_with_different_expiry_dates_all_get_proofs(pool, level, is_released):

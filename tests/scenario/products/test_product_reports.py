@@ -162,6 +162,7 @@ async def test_a_request_that_goes_on_to_wait_for_units_is_demand():
         }
 
 
+@pytest.mark.gate
 async def test_a_flood_of_denials_keeps_products_and_causes_apart():
     async with InProcessPool(ttl_s=600.0) as pool:
         await pool.install({"units": 40}, prices=CAPPED)
@@ -182,6 +183,7 @@ async def test_a_flood_of_denials_keeps_products_and_causes_apart():
         }
 
 
+@pytest.mark.gate
 async def test_the_server_advises_buying_units_when_a_product_is_denied_for_hours(monkeypatch):
     monkeypatch.setattr(usage_history, "STEP_S", 1)
     monkeypatch.setattr(advice, "_FULL_S", 20)

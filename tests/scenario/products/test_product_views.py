@@ -391,6 +391,7 @@ async def test_groups_that_wait_for_each_other_are_reported_until_one_gives_way(
         waits[1].cancel()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     ("units", "other", "more"),
     [(30, "units", {}), (25, "cad", {"alternatives": ["cad"]})],
@@ -406,6 +407,7 @@ async def test_groups_that_can_still_be_served_are_not_reported(units, other, mo
             each.cancel()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("may_overtake", [False, True])
 async def test_a_group_behind_a_request_for_its_units_is_reported(may_overtake):
     async with InProcessPool(3) as pool:

@@ -532,6 +532,7 @@ async def test_a_recall_leaves_the_units_of_a_covered_checkout_with_its_group(po
         assert await in_use(pool) == 0
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("fault", ["crash", "restart", "reboot", "handover", "policy"])
 async def test_a_covered_checkout_stays_paid_for(pool, fault):
     async with pool:

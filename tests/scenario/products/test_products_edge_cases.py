@@ -106,6 +106,7 @@ async def test_a_checkout_that_changes_its_id_in_a_failover_stays_counted(pool, 
         assert list(pool.server("gamma").state.rights.held) == [adopted.id]
 
 
+@pytest.mark.gate
 async def test_long_polls_with_alternatives_keep_their_order(pool):
     async def poll(user):
         request, began_s = make_request("mesh", user=user, wait=40.0), pool.now()

@@ -26,6 +26,7 @@ async def first_served(asking: dict[str, asyncio.Task]) -> str:
     return served[0]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("several", [False, True])
 @pytest.mark.parametrize("at", ["alpha", "beta"])
 @pytest.mark.parametrize("asked_before", [False, True])
@@ -53,6 +54,7 @@ async def test_false_waited_value_does_not_improve_the_queue_position(
         assert await first_served(asking) == "ann"
 
 
+@pytest.mark.gate
 async def test_queue_order_survives_a_restart_of_the_whole_pool(pool):
     async with pool:
         await pool.install({"cad": 3})

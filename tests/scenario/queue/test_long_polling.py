@@ -71,6 +71,7 @@ class PollingClients:
             assert self.served == list(range(freed))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("servers", [("alpha",), ("alpha", "beta")])
 async def test_client_that_polls_again_keeps_its_position_in_the_pool_queue(servers):
     rng = random.Random(7)

@@ -1,5 +1,6 @@
 """Clients wait with 40 s long polls. Only the end of the last poll can be a denial."""
 
+import pytest
 from support.scenario_helpers import must_checkout
 
 from licraft.schema.checkouts import CheckoutRequest, ClientInfo
@@ -8,6 +9,7 @@ from licraft.testing import InProcessPool
 SLICE_S = 40.0
 
 
+@pytest.mark.gate
 async def test_client_that_polls_again_is_not_counted_as_denied():
     async with InProcessPool(3, ttl_s=600.0) as pool:
         await pool.install({"cad": 1})

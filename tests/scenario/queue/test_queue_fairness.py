@@ -159,6 +159,7 @@ async def test_one_user_cannot_fill_the_queue(pool, monkeypatch):
             each.cancel()
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(
     "rules",
     [

@@ -113,6 +113,7 @@ async def served_each_ten_seconds(pool: InProcessPool) -> None:
     await pool.advance(1.0)
 
 
+@pytest.mark.gate
 async def test_listing_reports_the_pace_of_the_queue_until_the_queue_stalls(pool):
     async with pool:
         await served_each_ten_seconds(pool)
@@ -126,6 +127,7 @@ async def test_listing_reports_the_pace_of_the_queue_until_the_queue_stalls(pool
         assert (later.total, later.pace, later.held) == (1, None, found.held)
 
 
+@pytest.mark.gate
 async def test_a_restart_forgets_neither_the_waits_nor_the_checkouts(pool):
     async with pool:
         await served_each_ten_seconds(pool)

@@ -60,6 +60,7 @@ async def test_requests_are_served_by_priority_and_then_by_wait_time_at_any_serv
         assert crowd.served == ["boss", "ann", "bob", "eve", "carl", "student"]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("seats_free_at", ["alpha", "beta", "gamma"])
 async def test_a_large_request_is_served_while_single_seats_are_asked_for_everywhere(
     pool, seats_free_at
@@ -89,6 +90,7 @@ async def test_a_large_request_is_served_while_single_seats_are_asked_for_everyw
         assert got_in == 0
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("free_at", ["alpha", "beta"])
 async def test_seat_freed_between_two_polls_is_held_for_the_first_client_in_the_queue(
     pool, free_at

@@ -6,6 +6,7 @@ import asyncio
 from collections import Counter
 from contextlib import asynccontextmanager
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from support.scenario_helpers import must_checkout
 
@@ -139,6 +140,7 @@ async def test_a_request_that_waits_under_a_reservation_counts_as_waiting_for_se
         assert (await site.metric("licraft_longest_wait_seconds"))["cad"] > 60
 
 
+@pytest.mark.gate
 async def test_requests_blocked_by_a_policy_are_not_a_seat_shortage():
     async with site_with(9, LIMIT + CLOSED) as site:
         pool, alpha = site.pool, site.pool.server("alpha")
@@ -158,6 +160,7 @@ async def test_requests_blocked_by_a_policy_are_not_a_seat_shortage():
             assert EventKind.DENIED not in kinds
 
 
+@pytest.mark.gate
 async def test_a_wait_for_seats_begins_when_the_feature_opens():
     async with site_with(1, CLOSED) as site:
         await must_checkout(site.pool, "alpha")

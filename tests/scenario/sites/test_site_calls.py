@@ -47,6 +47,7 @@ async def test_every_server_lists_and_filters_the_holders_of_all_pools():
         assert (users(first) + users(rest), rest.truncated) == (everyone, False)
 
 
+@pytest.mark.gate
 async def test_sites_that_are_down_slow_or_old_are_named_in_time():
     async with Company() as company:
         down = await company.add_site("down", lease=10)

@@ -24,6 +24,7 @@ from licraft.server.health.site_alerts import site_alerts
 from licraft.server.sites.operations import ListHolders
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("was_displaced", [False, True])
 async def test_a_refused_pool_cannot_report_for_the_site_after_a_restore(was_displaced):
     async with Company(servers=1) as company:
@@ -48,6 +49,7 @@ async def test_a_refused_pool_cannot_report_for_the_site_after_a_restore(was_dis
         assert holder.is_valid
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("is_in_backup", [False, True])
 async def test_a_restored_parent_respects_the_renewal_that_a_site_was_promised(is_in_backup):
     async with DatedCompany() as company:
@@ -158,6 +160,7 @@ async def test_a_flood_of_new_pools_is_limited_and_leaves_the_site_connected():
         await company.hold(lyon)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("code", [{"count": 10}, {"uncounted": True}])
 async def test_a_leaving_site_survives_a_failover_and_then_raises_no_alert(code):
     async with Company({}, servers=1) as company:

@@ -14,6 +14,7 @@ from licraft.schema.sites import SiteLimitsBody, SiteSettings, SiteWriteOff
 MACHINE = ["id.1234", "board.5678"]
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("servers", [1, 3])
 async def test_a_site_leases_seats_for_a_request_and_returns_them_when_they_stay_unused(servers):
     async with Company() as company:
@@ -40,6 +41,7 @@ async def test_a_site_keeps_its_floor_and_stays_within_its_cap():
         assert company.leased() == 5
 
 
+@pytest.mark.gate
 async def test_a_lower_cap_takes_effect_as_seats_are_checked_in():
     async with Company() as company:
         lyon = await company.add_site()
@@ -52,6 +54,7 @@ async def test_a_lower_cap_takes_effect_as_seats_are_checked_in():
         assert company.leased() == 3
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("wait", [0.0, 30.0])
 @pytest.mark.parametrize("where", ["oslo", "parent"])
 async def test_a_request_gets_the_seats_that_lie_unused_at_another_site(where, wait):
@@ -66,6 +69,7 @@ async def test_a_request_gets_the_seats_that_lie_unused_at_another_site(where, w
         assert lyon.now() - began_s < 2.5
 
 
+@pytest.mark.gate
 async def test_requests_at_several_pools_are_served_in_order_and_none_sits_on_a_part():
     async with Company() as company:
         lyon, oslo = await company.add_site(), await company.add_site("oslo")
@@ -125,6 +129,7 @@ async def test_seats_that_a_cut_off_site_never_heard_of_come_back_soon():
         assert company.leased() == 1
 
 
+@pytest.mark.gate
 async def test_a_site_without_its_link_goes_on_until_the_lease_ends_and_then_recovers():
     async with Company() as company:
         lyon = await company.add_site(servers=3, floor=4)
@@ -152,6 +157,7 @@ async def test_a_site_without_its_link_goes_on_until_the_lease_ends_and_then_rec
         await company.hold(lyon, 6, server="beta")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("set_back_s", "granted"), [(0, True), (3600, False)])
 async def test_a_site_that_reboots_without_its_link_counts_the_time_that_it_was_off(
     set_back_s, granted
@@ -188,6 +194,7 @@ async def test_a_wall_clock_that_jumps_does_not_end_or_extend_a_lease():
         assert not holder.is_valid
 
 
+@pytest.mark.gate
 async def test_the_site_moves_on_when_a_server_of_the_parent_fails():
     async with Company({"cad": 30}, servers=3) as company:
         lyon = await company.add_site()
@@ -239,6 +246,7 @@ async def test_a_shorter_lease_does_not_free_seats_that_are_offline_at_the_site(
         assert company.leased() == 1
 
 
+@pytest.mark.gate
 async def test_a_site_that_was_written_off_by_mistake_keeps_seats_that_are_still_free():
     async with Company() as company:
         lyon = await company.add_site()
@@ -248,6 +256,7 @@ async def test_a_site_that_was_written_off_by_mistake_keeps_seats_that_are_still
         assert (holder.is_valid, company.leased()) == (True, 5)
 
 
+@pytest.mark.gate
 async def test_a_revoked_site_keeps_its_seats_until_the_lease_ends():
     async with Company() as company:
         lyon = await company.add_site(floor=2)

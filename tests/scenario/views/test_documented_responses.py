@@ -45,6 +45,7 @@ def is_described(call: Route, reply: Response) -> bool:
     return json.loads(reply.body)["code"] in examples
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("fault", ["none", "no majority", "drained", "being removed"])
 async def test_every_response_is_documented(fault):
     """Each route is called with names that exist in the pool, and with names that do not."""

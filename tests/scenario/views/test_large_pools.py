@@ -75,6 +75,7 @@ async def test_the_longest_held_of_many_checkouts_come_first():
         assert {line.id for line in listing.authorizations[:3]} == set(ids[:3])
 
 
+@pytest.mark.gate
 async def test_usage_history_covers_thousands_of_features():
     async with InProcessPool(1) as pool:
         await pool.install(dict.fromkeys(names(1200), 3))
@@ -87,6 +88,7 @@ async def test_usage_history_covers_thousands_of_features():
             assert features["cad-0007"].in_use == [0] * steps
 
 
+@pytest.mark.gate
 async def test_stopping_server_returns_its_seats_in_batches(monkeypatch):
     """Batching lets the server respond to its remaining clients between ticks."""
     returned = []

@@ -93,6 +93,7 @@ def test_missing_key_error_states_the_expected_value(path):
     assert expected not in ("", "a value")
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("path", [*KEYS, ("servers", 0)], ids=dotted)
 def test_wrong_type_error_states_the_expected_value(path):
     for value in (None, True, -1.5, "-", [], {}, {"a": 1}, [[1]]):
@@ -104,6 +105,7 @@ def test_wrong_type_error_states_the_expected_value(path):
     assert any(problem.startswith(dotted(path)) for problem in problems_with(path, [[1]]))
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("path", KEYS, ids=dotted)
 def test_no_secret_is_quoted_wherever_it_was_put(path):
     urls = [f"https://chat.example/hooks/{SECRET} ", f"smtp://ann:{SECRET}@mail", "1" * 40 + SECRET]

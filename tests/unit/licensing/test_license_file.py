@@ -197,6 +197,7 @@ def test_ambiguous_numbers_are_refused():
             read_license_file(TEXT.replace(": 7", f": {written}"), KEYS, "acme")
 
 
+@pytest.mark.gate
 def test_each_code_of_the_largest_file_is_verified_once(monkeypatch):
     """Verification is most of the work, so reading the file again must not repeat it."""
     # Read without a key, so that none has been verified yet.

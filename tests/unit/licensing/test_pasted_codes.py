@@ -117,6 +117,7 @@ def altered(code: str, at: int, symbol: str) -> str:
     return f"{code[:at]}{other}{code[at + 1 :]}"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("at", [5, 8, 57, 130, 214, 219, 260])
 def test_one_altered_character_is_found(at):
     if ONE[at] == ".":
@@ -137,6 +138,7 @@ def test_a_character_lost_added_or_swapped_is_found():
     assert altered_place(swapped, KEYS) == "its characters 58 and 59 are swapped"
 
 
+@pytest.mark.gate
 def test_code_with_more_than_one_typo_is_not_located():
     stranger = generate()
     twice = altered(altered(ONE, 57, "A"), 100, "A")

@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 
+import pytest
 from support.usage_year import BEGIN_S, FEATURES, write_usage_log
 
 from licraft.reports.log_events import UsageLogReader
@@ -12,6 +13,7 @@ from licraft.server.usage.log_files import read_time_range
 EVENTS = 100_000
 
 
+@pytest.mark.gate
 def test_a_hundred_thousand_events_are_all_counted(tmp_path):
     written = write_usage_log(tmp_path, EVENTS)
     begin = datetime.fromtimestamp(BEGIN_S, UTC)

@@ -314,6 +314,7 @@ def test_a_license_file_and_a_list_of_codes_are_inspected(keys, tmp_path):
     assert (shown["pool"], shown["sequence"], len(shown["codes"])) == ("acme", 7, 2)
 
 
+@pytest.mark.gate
 def test_unverified_code_is_shown_with_exit_status_4(keys, tmp_path):
     public = keys / "vendor.pub"
     foreign = make_code(generate(), feature="gold", count=9)

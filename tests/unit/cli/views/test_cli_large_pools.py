@@ -128,6 +128,7 @@ def test_status_shows_only_noteworthy_features(show):
     assert lines[-1] == "and 980 more features: `licraft features [--match PATTERN]`"
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("columns", [60, 80, 100, 200])
 def test_narrow_terminal_truncates_no_number_and_reports_omissions(show, columns):
     shown = show("features", columns=columns)

@@ -66,6 +66,7 @@ def refused(problem: Problem, wait_s: float, times: int) -> list[Refusing]:
     return run_virtual(run())
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("told_s", [None, 1.0, 30.0])
 def test_waiting_checkout_backs_off(told_s):
     """The intervals are those in the docstring of `licraft.client.checkout`."""

@@ -84,6 +84,7 @@ def test_a_server_that_refuses_costs_nothing():
     play(course)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize(("ttl_s", "lease_s"), [(12.0, 1.5), (60.0, 3.0)])
 @pytest.mark.parametrize("how", ["refuses", "gone", "stopped"])
 @pytest.mark.parametrize("known_after_s", [0.2, 1.0], ids=["follower", "leader"])

@@ -45,6 +45,7 @@ def name(value):
     return getattr(value, "__name__", value)
 
 
+@pytest.mark.gate
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize(("call_out", "action"), PAIRS, ids=name)

@@ -289,6 +289,7 @@ async def pass_hours(machine, hours):
     await asyncio.sleep(5)
 
 
+@pytest.mark.gate
 @pytest.mark.parametrize("buys", [False, True])
 async def test_a_running_program_is_warned_and_stops_unless_a_license_arrives(machine, buys):
     heard = []
