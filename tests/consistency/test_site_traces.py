@@ -252,6 +252,23 @@ TRACES = {
             ({"version": 1}, {"version": 2}),
         )
     },
+    **{
+        f"a site must return its idle seat, not its offline one, {why}": (
+            install(Code("a", "cad", 2, edition="basic"), Code("b", "cad", 1, edition="pro")),
+            v.Checkout(0, "r1", ANN, {"cad": 1}, edition=idle),
+            v.Checkin(0, "r1"),
+            v.TakeOffline(0, "r2", ANN, {"cad": 1}, hours=10, edition=offline),
+            change,
+            v.Checkout(0, "r3", BOB, {"cad": 2}),
+        )
+        for why, (idle, offline, change) in {
+            "for a cap": ("basic", "pro", v.SetLimits(0, "lyon", cap=1)),
+            "for a reservation": (
+                *("pro", "basic"),
+                v.InstallPolicy(0, (v.Rule("reserve", "cad", ("bob",), seats=2),)),
+            ),
+        }.items()
+    },
 }
 
 
@@ -289,7 +306,7 @@ def test_holders_move_to_an_older_version_for_a_request(client, count, oldest, i
     assert run.driver.sessions["r4"].status == "running"
 
 
-def offer_everything(state, offer, held, offered, cap, unrecorded=0):
+def offer_everything(state, offer, held, offered, cap, unrecorded=0, spare=None):
     return +offer
 
 

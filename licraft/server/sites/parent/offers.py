@@ -85,7 +85,7 @@ def plan_offer(
     if is_unserved := offer.total() < kept_before.total() + first:
         offer = kept_before  # Two sites could otherwise each sit on half of what they need.
     unrecorded = there.total() - sum(held.values())
-    offer = trim_offer(state, offer, held, offered, cap, unrecorded)
+    offer = trim_offer(state, offer, held, offered, cap, unrecorded, report.spare)
     kept = (holds & there) | offer
     missing = list(limit_wishes(missing, cap - there.total()))
     return Offer(classes, kept, offer, missing, is_unserved and kept.total() + first <= cap)
@@ -127,10 +127,12 @@ def trim_offer(
     offered: OfferedClasses,
     cap: int,
     unrecorded: int = 0,
+    spare: Mapping[str, int] | None = None,
 ) -> Counter[str]:
     """Lower an offer to what is admitted, to the site's cap, and by the parent's excess seats.
 
     After a restore, the site may have `unrecorded` seats beyond those that are `held` for it.
+    Its `spare` seats go first.
     """
     if not offered:
         return Counter()
@@ -138,10 +140,10 @@ def trim_offer(
     left = min(cap, sum(held.values()) + unrecorded - (seats.excess_seats if seats else 0))
     if len(offered) > 1:
         offer = admit_offer(state, list_sold_seats(offered), held, offer)
-    trimmed = Counter[str]()
-    for id, count in offer.items():
-        trimmed[id] = max(0, min(count, left))
-        left -= trimmed[id]
+    trimmed, excess = offer.copy(), offer.total() - left
+    for id, count in (*(spare or {}).items(), *reversed(offer.items())):
+        taken = max(0, min(count, trimmed[id], excess))
+        trimmed[id], excess = trimmed[id] - taken, excess - taken
     return +trimmed
 
 

@@ -185,6 +185,7 @@ class LeasePlanner:
         if mix.is_mixed and mix.feature.limits.floor:
             trend.peaks |= mix.count_use()
             trend.floor = mix.spread_floor(trend.peaks)
+        if mix.is_mixed:
             report.spare = dict(mix.find_spare(mix.leased))
         if name in self._leased.uplink.turns and not mix.seats.is_unlimited:
             wanted = _find_wanted_classes(mix, (contested or {}).get(name, ()))
