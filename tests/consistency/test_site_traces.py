@@ -269,6 +269,16 @@ TRACES = {
             ),
         }.items()
     },
+    "two sites have more seats of a version than are left": (
+        install(Code("a", "cad", 2, version=2, is_bound=False)),
+        v.Checkout(0, "r1", ANN, {"cad": 2}),
+        install(Code("a", "cad", 2, version=2, is_bound=False), Code("b", "cad", 5, version=2)),
+        v.Checkout(0, "r2", CY, {"cad": 1}),
+        install(Code("a", "cad", 2, version=2, is_bound=False), Code("c", "cad", 5, version=1)),
+        v.Checkout(0, "r3", BOB, {"cad": 4}),
+        v.Checkin(0, "r3"),
+        v.Checkout(0, "r4", ANN, {"cad": 1}),
+    ),
 }
 
 

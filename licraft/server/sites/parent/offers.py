@@ -73,11 +73,14 @@ def plan_offer(
         holds |= there  # Only its next report tells which of the new classes its holders need.
     keeps = _reclassify(report.keeps, offered, there, may_exceed=False) & holds
     kept_before = Counter({id: count for id, count in (keeps & there).items() if id in offered})
-    offer = kept_before.copy()
+    offer, usable = kept_before.copy(), there
+    if report.more and len(offered) > 1 and there != offer:
+        # Seats beyond what is sold of a class stay with their holders, and fulfill no wish.
+        usable = admit_offer(state, list_sold_seats(offered), held, there) | offer
     for wish in report.more:
         fitting, count = tuple(id for id in wish.classes if id in offered), wish.count
         for id in fitting:
-            taken = min(count, there[id] - offer[id])
+            taken = min(count, usable[id] - offer[id])
             offer[id], count = offer[id] + taken, count - taken
         if count and fitting:
             missing.append(Wish(fitting, count))

@@ -392,19 +392,24 @@ class LeasePlanner:
 
 def _count_held_seats(mix: ClassMix, kept: Mapping[str, int]) -> Counter[str]:
     """Return the leased seats, and those of the others in `kept` that holders may be using."""
-    seats, holds, uncovered = mix.seats, Counter(mix.leased), mix.count_uncovered()
-    if not (uncovered or seats.excess_seats or is_recounting(seats)):
+    seats, holds = mix.seats, Counter(mix.leased)
+    if not (seats.excess_seats or is_recounting(seats) or mix.count_uncovered()):
         return holds
     holds |= Counter({id: min(count, seats.deployed) for id, count in kept.items()})
     # A code that was removed for a while may still have holders here.
     terms = {each.id: each.terms for each in mix.feature.classes if not each.code.is_uncounted}
     if (claimed := count_claimed_seats(mix.state.rights, seats.feature, terms)) - holds:
         return holds | claimed | Counter(kept)
-    if uncovered and mix.is_mixed:
-        # This lasts until those holders have finished, so it must not tie up the other classes.
-        for id in [id for id in terms if holds[id] > mix.leased.get(id, 0)]:
-            count = min(holds.total() - seats.deployed, holds[id] - mix.leased.get(id, 0))
-            holds = Counter(replace(mix, leased=holds).shrink(count, [id], {}))
+    if not mix.is_mixed:
+        return holds
+    # This can last until the holders have finished, so it must not tie up seats that none needs.
+    ids = [id for id, count in holds.items() if count > mix.leased.get(id, 0)]
+    has_old_terms = mix.state.rights.terms.get(seats.feature, {}).keys() - terms.values()
+    if has_old_terms or replace(mix, leased=holds).count_uncovered():
+        ids = [id for id in ids if id in terms]  # The classes that are gone still have holders.
+    for id in sorted(ids, key=terms.__contains__):
+        count = min(holds.total() - seats.deployed, holds[id] - mix.leased.get(id, 0))
+        holds = Counter(replace(mix, leased=holds).shrink(count, [id], {}))
     return holds
 
 
