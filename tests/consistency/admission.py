@@ -316,7 +316,7 @@ def _check_site_limits(state, after, route):
     site = state.find_site(claim.client.site)
     if site and sites.count_taken_at(after, site.name, counted) > site.cap:
         yield Obstacle("site_cap", claim.feature, takes_more)
-    elif route.replaces and sites.may_need_exchange_at_cap(state, claim):
+    elif (route.replaces or route.booking) and sites.may_need_exchange_at_cap(state, claim):
         yield Obstacle("site_cap", claim.feature, is_certain=False)
     elif site and any(old.codes - sold.usable_codes(state.codes, claim) for old in route.replaces):
         # The site must lease the seats of the other code before it can return the old ones.

@@ -279,6 +279,12 @@ TRACES = {
         v.Checkin(0, "r3"),
         v.Checkout(0, "r4", ANN, {"cad": 1}),
     ),
+    "a site at its cap has booked only seats of an older version": (
+        install(Code("a", "cad", 1, version=1), Code("b", "cad", 1, version=2)),
+        v.SetLimits(0, "lyon", cap=1),
+        v.Book(0, "r1", ANN, {"cad": 1}, hours=10),
+        v.Checkout(0, "r2", ANN, {"cad": 1}, version=2, job="r1"),
+    ),
 }
 
 
