@@ -149,7 +149,8 @@ def _restore_raft_clock():
 def _collect_garbage(request):
     """Report an unclosed file or socket in the test that left it, not in some later one."""
     yield
-    request.node.funcargs.clear()
+    if request.node.funcargs:  # It is None after Ctrl-C.
+        request.node.funcargs.clear()
     gc.collect()
     gc.freeze()  # The next collection looks only at new objects, which keeps it fast.
 
