@@ -137,15 +137,20 @@ class _Testbed:
         self._endpoints: dict[tuple[str, bool, bool], Endpoint] = {}
         self._used_at: dict[Endpoint, float] = {}
 
+    def _start_pool(self, kind: CheckoutKind) -> Endpoint:
+        """Return the endpoint of a kind's pool, which is started if necessary."""
+        key = kind.pool, kind.is_other_build, kind.is_control
+        if key not in self._endpoints:
+            self._endpoints[key] = self._running.enter_context(self._run_pool(kind))
+        return self._endpoints[key]
+
     def prepare(self, kind: CheckoutKind, seconds: float) -> Callable[[], LoadResult]:
         """Start what a kind of checkout needs, and return a function that measures one run."""
-        start, key = self._running.enter_context, (kind.pool, kind.is_other_build, kind.is_control)
-        if key not in self._endpoints:
-            self._endpoints[key] = start(self._run_pool(kind))
+        start, served = self._running.enter_context, self._start_pool(kind)
         if not kind.proxy:
-            return partial(self._run, kind, self._endpoints[key], seconds)
+            return partial(self._run, kind, served, seconds)
+        proxy = start(run_proxy(kind.proxy, served))
         # Thousands of connections that open or close would disturb the neighboring runs.
-        proxy = start(run_proxy(kind.proxy, self._endpoints[key]))
         return start(
             connect_clients(
                 "licraft", proxy, _CLIENTS, seconds, workload=kind.workload, warm_up=True
@@ -222,17 +227,15 @@ def measure(
     for is_proxied in (False, True):  # Idle pools and proxies take CPU time from the others.
         with ExitStack() as running:
             testbed = _Testbed(running, https, against)
-            prepared = {
-                name: testbed.prepare(kind, seconds)
-                for name, kind in trials.items()
-                if bool(kind.proxy) == is_proxied
-            }
+            kinds = {name: kind for name, kind in trials.items() if bool(kind.proxy) == is_proxied}
+            prepared = {name: testbed.prepare(kind, seconds) for name, kind in kinds.items()}
             results |= run_interleaved(prepared, runs) if prepared else {}
     return results
 
 
 def format_rows(results: Mapping[str, Sequence[LoadResult]]) -> list[list[str]]:
-    """Return the table's rows. Higher ratios are better."""
+    """Return the table's rows. Higher ratios are better. Failed trials are left out."""
+    results = {name: loads for name, loads in results.items() if not any(x.errors for x in loads)}
     rates = {name: [load.per_s for load in loads] for name, loads in results.items()}
     per_cpu = {name: [1 / load.server_us for load in loads] for name, loads in results.items()}
     kinds, rows = list(KINDS.items()), []
@@ -243,7 +246,7 @@ def format_rows(results: Mapping[str, Sequence[LoadResult]]) -> list[list[str]]:
     for name, kind in kinds:
         if name in results:
             load, ratios = median_load(results[name]), []
-            if kind.baseline in results:
+            if {kind.baseline, control_name(kind.baseline)} <= results.keys():
                 ratios = [compare(samples, name, kind.baseline) for samples in (rates, per_cpu)]
             rows.append(
                 [kind.label, f"{load.per_s:,.0f}", f"{load.server_us:,.0f}"]
@@ -259,7 +262,7 @@ def _format_goal(goal: float | None, ratios: Sequence[Ratio]) -> str:
     values = [ratio.value for ratio in ratios if ratio.value is not None]
     if any(value < goal for value in values):
         return f"{goal}: missed"
-    return f"{goal}: {'met' if len(values) == len(ratios) else 'unknown'}"
+    return f"{goal}: {'met' if 0 < len(values) == len(ratios) else 'unknown'}"
 
 
 def _parse_options() -> argparse.Namespace:

@@ -151,9 +151,6 @@ func main() {
 			fail(err)
 		}
 	}
-	if *pattern == "machines" {
-		users.connect(dial, places[0])
-	}
 	work := cycle
 	if *renew {
 		work = renewals
@@ -175,6 +172,9 @@ func main() {
 	input := bufio.NewScanner(os.Stdin)
 	for watchdog.Stop(); input.Scan(); watchdog.Stop() {
 		watchdog.Reset(timeout)
+		if *pattern == "machines" {
+			users.connect(dial, places[0])
+		}
 		var failures []count
 		warm := func(seconds float64) {
 			for _, c := range run(seconds) {

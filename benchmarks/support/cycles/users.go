@@ -12,7 +12,8 @@ import (
 type User struct {
 	Name, Host, ClientID string
 	PID                  int
-	machine              Client // with the pattern "machines"
+	machine              Client    // with the pattern "machines"
+	usedAt               time.Time // when that connection was last used
 	busy                 atomic.Bool
 }
 
@@ -57,11 +58,21 @@ func newPopulation(count int, pattern string, servers, connections int) (*popula
 	return p, nil
 }
 
-// connect gives each user a connection from a loopback address of their own.
+// maxIdle is half the time after which the shipped proxy files close an idle connection.
+const maxIdle = time.Minute
+
+// connect gives each user a connection from a loopback address of their own, or replaces an idle one.
 func (p *population) connect(dial func(Place) (Client, error), place Place) {
 	const atOnce = 32
 	slots := make(chan bool, atOnce)
 	for number, user := range p.users {
+		if time.Since(user.usedAt) < maxIdle {
+			continue
+		}
+		if user.machine != nil {
+			user.machine.(*licraft).connection.Close()
+		}
+		user.usedAt = time.Now()
 		place.Source = &net.TCPAddr{IP: net.IPv4(127, 1, byte(number/250), byte(1+number%250))}
 		place.Random = rand.New(rand.NewSource(rand.Int63() ^ time.Now().UnixNano()))
 		slots <- true
@@ -86,7 +97,7 @@ func (p *population) connect(dial func(Place) (Client, error), place Place) {
 type machines struct{ Client }
 
 func (m *machines) Take(user *User) (bool, error) {
-	m.Client = user.machine
+	m.Client, user.usedAt = user.machine, time.Now()
 	return m.Client.Take(user)
 }
 

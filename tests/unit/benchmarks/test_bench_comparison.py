@@ -135,6 +135,19 @@ def test_a_goal_is_met_only_if_both_ratios_reach_it(done, server_us, control, ve
     assert format_rows(results)[1][5] == f"0.5: {verdict}"
 
 
+def test_a_failed_control_leaves_a_goal_unknown():
+    results = {"plain": [_load(9)], "plain, control": [_load(0, errors=1)], "proof": [_load(9)]}
+    assert format_rows(results)[1][3:6] == ["", "", "0.5: unknown"]
+
+
+def test_a_limit_is_compared_with_the_same_limit_in_the_other_build():
+    results = {name: [_load(1000)] for name in plan_trials(["limit-cold"], has_other_build=True)}
+    results["limit-cold"] = [_load(300)]
+    for name in ("limit-cold, other build", "limit-cold, other build, control"):
+        results[name] = [_load(200)]
+    assert [row[3][:4] for row in format_rows(results)] == ["", "0.30", "1.00", "1.50"]
+
+
 def test_a_median_keeps_the_errors_of_all_runs():
     middle = median_load([_load(10), _load(30, errors=2), _load(20, errors=1)])
     assert (middle.done, middle.errors, middle.per_s) == (20, 3, 10.0)
