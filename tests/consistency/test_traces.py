@@ -55,6 +55,15 @@ TRACES = {
         v.Book(0, "r1", ANN, {"cad": 2, "flow": 1}, hours=26),
         v.Checkout(0, "r2", ANN, {"flow": 1}, version=2, job="r1"),
     ),
+    "a dead program's seat expires on time although it has become shareable": (
+        1,
+        install(Code("a", "cad", 1)),
+        v.Checkout(0, "r1", ANN, {"cad": 1}),
+        v.Abandon(0, "r1"),
+        v.Sleep(0, 20),
+        install(Code("b", "cad", 1, share=("user",))),
+        v.Sleep(0, 25),
+    ),
 }
 
 
