@@ -35,6 +35,7 @@ from licraft.server.checkout.model.grant_plan import DEFAULT_OPTIONS, GrantKind,
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest, request_own_seats
 from licraft.server.checkout.quotas.product_quotas import restate_for_product
+from licraft.server.checkout.quotas.quota_check import deny_for_earlier_requests
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.consensus.server_lease import ServerLease
 from licraft.server.context import ServerContext
@@ -394,9 +395,10 @@ class CheckoutDryRun:
         holder after a checkin). A product that costs no further units needs neither.
         """
         feature, count = request.feature, request.count
-        refusal = way.demand and self._standings.quotas.find_denial(request, way)
-        if refusal:
-            return _denied_result(request, refusal)
+        waiter = self._grants.waiting.create_waiter("", client_fields(client), BorrowReason.REQUEST)
+        if await self._is_blocked_by_quota(waiter, request, way):
+            refusal = self._standings.quotas.find_denial(request, way)
+            return _denied_result(request, refusal or deny_for_earlier_requests(request))
         counts = self._views.counter.count(seats)
         check = Check(
             feature,

@@ -41,13 +41,13 @@ from licraft.server.checkout.model.acquire_request import (
     Granted,
     Setback,
 )
-from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.id_generator import strip_generated_id
 from licraft.server.checkout.model.responses import ResponseBuilder
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.modes.seat_modes import SeatModes
 from licraft.server.checkout.quotas.job_steps import JobStepManager
+from licraft.server.checkout.quotas.quota_check import deny_for_earlier_requests
 from licraft.server.checkout.quotas.quota_claimer import QuotaClaimer
 from licraft.server.checkout.quotas.undelivered_steps import UndeliveredSteps
 from licraft.server.consensus.table_publisher import TablePublisher
@@ -546,10 +546,7 @@ class SeatAcquirer:
         ):
             return None
         if denial is None:
-            summary = "the remaining seats go to requests that are ahead in the queue"
-            return Denied(
-                request, build_feature_denial(409, DenialCode.NO_SEATS, request.feature, summary)
-            )
+            return Denied(request, deny_for_earlier_requests(request))
         is_informed = (
             attempt.has_waited
             or attempt.is_final_check

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 
 from msgspec import structs
 
+from licraft.core.command_outcomes import DenialCode
 from licraft.core.counting.admission import (
     Quota,
     QuotaKind,
@@ -30,6 +31,7 @@ from licraft.core.seats.quota import QuotaState
 from licraft.policies.policy import QuotaDemand
 from licraft.schema.problems import Problem
 from licraft.schema.queue import WaitReason
+from licraft.server.checkout.model.denial_helpers import build_feature_denial
 from licraft.server.checkout.model.grant_plan import GrantKind, GrantPlan
 from licraft.server.checkout.model.seat_request import SeatRequest
 from licraft.server.checkout.quotas.job_steps import JobStepManager
@@ -39,7 +41,6 @@ from licraft.server.seats.quota_waiters import QuotaWaiterRegistry, limit_quota_
 from licraft.server.seats.waiters import QueueOrder
 
 _RESERVED = "reserved"
-_OF_LICENSE_CODES = (QuotaKind.VERSION, QuotaKind.PROOFS, QuotaKind.TERMS)
 _CAPS = (QuotaKind.CAP, QuotaKind.MEMBERS, QuotaKind.TABLE)
 
 
@@ -118,7 +119,7 @@ class QuotaChecker:
         for name in quotas:
             if not self._quota_waiters.has_waiters(name):
                 continue
-            if plan.kind is GrantKind.BOOKED and quota.kind in _OF_LICENSE_CODES:
+            if plan.kind is GrantKind.BOOKED and _wait_reason(quota) != WaitReason.BOOKING:
                 continue  # The earlier requests may be waiting for the step's job to end.
             blocked = self._check_earlier_waiters(name, quotas, demand, order, awaited, may_pass)
             if blocked is not None:
@@ -291,6 +292,12 @@ class QuotaChecker:
         unused = in_service - sum(rights.counts.get(key, 0) for key, _ in reserved)
         reason = WaitReason.RESERVATION if count <= unused and quota.is_short else WaitReason.SEATS
         return QuotaCheckResult(tuple(names), (own, count, overtakes), reason)
+
+
+def deny_for_earlier_requests(request: SeatRequest) -> Problem:
+    """Return the denial of a request that fits its quotas, but not beside those that wait."""
+    summary = "the remaining seats go to requests that are ahead in the queue"
+    return build_feature_denial(409, DenialCode.NO_SEATS, request.feature, summary)
 
 
 def _largest_waiter(quota: Quota, demand: QuotaDemand) -> int:
