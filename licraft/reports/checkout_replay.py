@@ -111,8 +111,6 @@ class CheckoutReplay(ABC):
         self._reclaims = defaultdict[str, list[datetime]](list)
         self._interruptions = defaultdict[str, list[datetime]](list)
         """The times at which each server went down or came up, and so may have lost its ledger."""
-        self._unlogged_grants = defaultdict[str, list[datetime]](list)
-        """For each feature, the start times of the checkouts whose grants are not in the log."""
         self._gaps: list[datetime] = []
         self._missing = 0
         self._unreadable: list[str] = []
@@ -200,8 +198,6 @@ class CheckoutReplay(ABC):
         for id, line in unlogged.items():
             if self._live_ends.get(id, _EARLIEST) < line.time:
                 self._add_unlogged_checkout(line, now)
-        for times in self._unlogged_grants.values():
-            times.sort()
         seats = ((each.source_event.feature, each.source_event.count) for each in self._open)
         outdated = find_outdated_features(self._site_log, seats) if self._site_log else {}
         for checkout in self._open:
@@ -298,7 +294,6 @@ class CheckoutReplay(ABC):
                     current = None  # A server reports the end of a checkout that it had lost.
                     continue
                 self._request_earlier_events_for_grant(current, line.time)
-                self._note_unlogged_grant(current)
             elif line.kind == "expired" and _has_left_server(current, line.server):
                 # That server was partitioned and did not know that the checkout had moved.
                 continue
@@ -445,17 +440,7 @@ class CheckoutReplay(ABC):
             checkout.start = min(line.time.replace(microsecond=999_000), max(now, line.time))
         if line.time < now - _LISTING_LAG:
             self._request_earlier_events_for_grant(checkout, _LATEST)
-        self._note_unlogged_grant(checkout)
         self._add_open_checkout(checkout)
-
-    def _note_unlogged_grant(self, checkout: ReplayedCheckout) -> None:
-        if checkout.start is not None:
-            self._unlogged_grants[checkout.source_event.feature].append(checkout.start)
-
-    def _find_next_unlogged_grant(self, checkout: ReplayedCheckout) -> datetime | None:
-        """Return the time of a grant that may have been lost together with a checkout's end."""
-        times = self._unlogged_grants.get(checkout.source_event.feature, [])
-        return _first_time_after(times, checkout.last_seen)
 
     def _add_open_checkout(self, checkout: ReplayedCheckout) -> None:
         self._note_checkout_and_names_seen(checkout.source_event)

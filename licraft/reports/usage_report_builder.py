@@ -45,6 +45,9 @@ _ACTIVITY_KINDS = frozenset(("granted", "summed", *END_KINDS))
 MAX_OPEN_CHECKOUTS = 500_000
 """Above this many open checkouts, those whose end was lost are closed to free memory."""
 
+_UNNOTICED_CRASH_MS = 10_000
+"""How long before a server's failure is logged its last events may have been lost."""
+
 
 class UsageReportBuilder(CheckoutReplay):
     """A builder that replays usage log events and produces the usage report for a period."""
@@ -352,8 +355,9 @@ class UsageReportBuilder(CheckoutReplay):
             latest = checkout.latest_end or seen
             usual_end_ms = steps[0].since_ms + usual[checkout.source_event.feature]
             end_ms = max(usual_end_ms, unix_ms(self._activity_before.get(latest, seen)))
-            latest = min(latest, self._find_next_unlogged_grant(checkout) or latest)
-            self._add_checkout(checkout, steps, max(unix_ms(seen), min(end_ms, unix_ms(latest))))
+            margin_ms = _UNNOTICED_CRASH_MS if latest in self._activity_before else 0
+            end_ms = min(end_ms, unix_ms(latest) - margin_ms)
+            self._add_checkout(checkout, steps, max(unix_ms(seen), end_ms))
         self._unended.clear()
 
     def _add_checkout(
