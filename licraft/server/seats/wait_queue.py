@@ -293,10 +293,18 @@ class WaitQueue:
         before = waiter.wait_list, waiter.order
         condition = waiter.evaluate()
         if condition is None:
+            self._pause_for_reuse(waiter)
             self.wake(waiter)
         elif condition != waiter.condition:
             self._move_to_wait_list(waiter, condition)
         return waiter.wait_list is before[0] and waiter.order == before[1]
+
+    def _pause_for_reuse(self, waiter: Waiter) -> None:
+        """Keep the seats collected for the first request while it asks peers for lingering ones."""
+        queue = self.queue(waiter.condition.feature)
+        is_ahead = len(queue.ready) > 1 and queue.ready[0] is waiter
+        if is_ahead and waiter.count > 1:
+            queue.paused_until_s = self._clock.now() + _SETTLE_S
 
     def reevaluate_seat_groups(self, *groups: str) -> None:
         """Re-evaluate the first waiting request of each group that may now reuse a seat.
