@@ -160,7 +160,7 @@ class State:
 
         def rank(code):
             alike = [each for each in codes if each.tariff == code.tariff]  # They are one price.
-            return min(each.order for each in alike), code.version, codes.index(alike[0])
+            return min((each.order, each.version, codes.index(each)) for each in alike)
 
         return sorted(codes, key=rank) if len(codes) > 1 else codes
 
